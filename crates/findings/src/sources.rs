@@ -5,7 +5,7 @@
 
 mod fences;
 mod file;
-mod includes;
+pub mod includes;
 mod operations;
 mod tokens;
 

@@ -13,6 +13,7 @@ mod file;
 mod first_attempt;
 mod function;
 mod gap;
+mod headers;
 mod marks;
 mod search;
 
@@ -31,7 +32,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The version of the search rules. It is part of the cache file names, so results of other versions are ignored.
-const RULES_VERSION: u32 = 5;
+const RULES_VERSION: u32 = 6;
 
 /// The atomic loads and stores of one file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -191,7 +192,7 @@ fn may_be_closed(gap: Option<&Gap>, path: &Path) -> bool {
         Some(Gap::Source(source)) => source.exists(),
         // A new build of the same code has the same key.
         Some(Gap::Rebuild(_)) => true,
-        Some(Gap::Lines(_) | Gap::Types(_) | Gap::Room) | None => false,
+        Some(Gap::Lines(_) | Gap::Header(_) | Gap::Types(_) | Gap::Room) | None => false,
     }
 }
 

@@ -130,6 +130,32 @@ fn doctor_and_record_name_the_file_and_what_it_lacks() {
 }
 
 #[test(full)]
+fn a_header_with_only_macros_is_read_or_else_is_a_gap() {
+    let sandbox = Sandbox::new();
+    let build = "gcc -O2 -pthread -Iinclude -Iother/place src/poll.c -o program";
+    succeeds(&sandbox, &format!("cp -r $GUESTS/parallel/macros/* .; {build} -g"));
+    records_and_replays(&sandbox, "./program");
+    succeeds(&sandbox, &format!("mkdir other; mv include other/place; {build} -g"));
+    assert_eq!(incomplete(&sandbox, "program"), ["program header"]);
+    succeeds(&sandbox, &format!("{build} -g3"));
+    records_and_replays(&sandbox, "./program");
+    succeeds(&sandbox, "touch -d tomorrow other/place/shared.h");
+    assert_eq!(incomplete(&sandbox, "program"), ["program rebuild"]);
+}
+
+#[test(full)]
+fn doctor_advises_one_level() {
+    let sandbox = Sandbox::new();
+    for (flags, advised, other) in [("-g", "--level atomics", "serial"), ("", "--level serial", "--level atomics")] {
+        let script =
+            format!("gcc {flags} -O2 -pthread $GUESTS/parallel/readers.c -o program; $RELIVE doctor ./program");
+        let report = succeeds(&sandbox, &script).stdout;
+        let (_, verdicts) = report.split_once("MODULE").unwrap();
+        assert!(verdicts.contains(advised) && !verdicts.contains(other), "{verdicts}");
+    }
+}
+
+#[test(full)]
 fn a_library_without_debug_information_is_a_gap_even_if_it_is_linked_statically() {
     let sandbox = Sandbox::new();
     let library = "for n in $(seq 201); do echo \"int get$n(_Atomic int *it) { return it[$n]; }\"; done > get.c";
@@ -141,15 +167,23 @@ fn a_library_without_debug_information_is_a_gap_even_if_it_is_linked_statically(
 }
 
 #[test(full)]
-fn debuginfod_supplies_a_debug_file() {
+fn debuginfod_supplies_a_debug_file_and_its_supplement() {
+    needs::program("dwz").require();
     needs::program("debuginfod-find").require();
     let sandbox = Sandbox::new();
-    let publish = "gcc -g -O2 -pthread $GUESTS/parallel/readers.c -o program
-        folder=server/buildid/$(readelf -n program | sed -n 's/.*Build ID: //p'); mkdir -p $folder
-        objcopy --only-keep-debug program $folder/debuginfo; strip program";
-    succeeds(&sandbox, publish);
+    let publish = |file: &str| {
+        let folder = format!("server/buildid/$(readelf -n {file} | sed -n 's/.*Build ID: //p')");
+        succeeds(&sandbox, &format!("folder={folder}; mkdir -p $folder; mv {file} $folder/debuginfo"));
+    };
+    let build = "gcc -g -O2 -pthread $GUESTS/parallel/readers.c -o program; cp program twin; dwz -m common program twin
+        objcopy --only-keep-debug program debug; strip program";
+    succeeds(&sandbox, build);
+    publish("debug");
     assert_eq!(incomplete(&sandbox, "program"), ["program debug-information"]);
     let variables = "DEBUGINFOD_URLS=file://$PWD/server DEBUGINFOD_CACHE_PATH=$PWD/fetched";
+    let report = succeeds(&sandbox, &format!("{variables} $RELIVE doctor ./program; rm -r fetched")).stdout;
+    assert!(report.contains("program has no debug information"), "{report}");
+    publish("common");
     let recorded = succeeds(&sandbox, &format!("{variables} $RELIVE record --level atomics -o trace ./program"));
     assert!(recorded.stderr.contains(COMPLETE), "{}", recorded.stderr);
     assert_eq!(succeeds(&sandbox, "$RELIVE replay trace").stdout, recorded.stdout);

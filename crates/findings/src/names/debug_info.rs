@@ -28,6 +28,10 @@ pub struct LineTable {
     pub unit: usize,
     /// The unit's language.
     pub language: Language,
+    /// The compiler's working folder.
+    pub folder: PathBuf,
+    /// Whether [`Self::files`] has every header, even one with nothing but macros. That takes `-g3`.
+    pub lists_headers: bool,
     /// The source files.
     pub files: Vec<PathBuf>,
     /// The code, without that of functions which the linker has discarded.
@@ -62,6 +66,17 @@ impl DebugInfo {
         elf::debug(path, roots).map(Self)
     }
 
+    /// Like [`Self::open`], but `None` also if the part that `dwz` has moved to a supplementary file is missing. `fetch` is
+    /// asked for that file by its build ID.
+    pub fn open_whole(path: &Path, roots: &[PathBuf], fetch: impl FnOnce(&[u8]) -> Option<PathBuf>) -> Option<Self> {
+        let found = elf::debug_file(path, roots)?;
+        let supplement = match elf::supplement_id(&found) {
+            Some(build_id) => Some(elf::supplement(&found, roots).or_else(|| fetch(&build_id))?),
+            None => None,
+        };
+        Debug::open(&found, supplement.as_deref()).map(Self)
+    }
+
     /// Whether [`Self::open`] would find any.
     pub fn exists(path: &Path, roots: &[PathBuf]) -> bool {
         elf::debug_file(path, roots).is_some()
@@ -87,41 +102,60 @@ impl DebugInfo {
 
     /// Whether the unit would show an `_Atomic` type. That takes DWARF 5, and more than line tables.
     pub fn shows_atomic_types(&self, unit: usize) -> bool {
-        let Some(root) = self.0.entries().root(unit) else { return false };
-        let has_types = || root.children().iter().any(|child| child.tag() == Some(gimli::DW_TAG_base_type));
-        root.unit.encoding().version >= 5 && has_types()
+        let roots = with_imports(&self.0.entries(), unit);
+        let mut children = roots.iter().flat_map(Entry::children);
+        roots.first().is_some_and(|root| root.unit.encoding().version >= 5)
+            && children.any(|child| child.tag() == Some(gimli::DW_TAG_base_type))
     }
 
     /// The names in a C unit whose type is atomic, or is an array of, a pointer to or a function of such a type.
     pub fn atomic_names(&self, unit: usize) -> Vec<AtomicName> {
         let entries = self.0.entries();
-        let Some(root) = entries.root(unit) else { return Vec::new() };
-        let mut cursor = root.unit.entries();
-        let mut depth = 0;
-        let mut names = Vec::new();
-        while let Ok(Some((step, found))) = cursor.next_dfs() {
-            depth += step;
-            let entry = root.sibling(found.offset());
-            let is_named = matches!(
-                found.tag(),
-                gimli::DW_TAG_member
-                    | gimli::DW_TAG_variable
-                    | gimli::DW_TAG_formal_parameter
-                    | gimli::DW_TAG_typedef
-                    | gimli::DW_TAG_subprogram
-            );
-            if !is_named || !leads_to_atomic(&entries, &entry) {
-                continue;
-            }
-            let Some(name) = entries.name(&entry) else { continue };
-            names.push(match entry.number(gimli::DW_AT_decl_line) {
-                _ if found.tag() == gimli::DW_TAG_member => AtomicName::Member(name),
-                Some(line) if depth > 1 => AtomicName::Local(name, line as u32),
-                _ => AtomicName::Global(name),
-            });
-        }
-        names
+        with_imports(&entries, unit).iter().flat_map(|root| atomic_names_in(&entries, root)).collect()
     }
+}
+
+/// The root of a unit, and then those of the partial units into which `dwz` has moved its types and declarations.
+fn with_imports<'a>(entries: &Entries<'a>, unit: usize) -> Vec<Entry<'a>> {
+    let mut unread: Vec<Entry<'a>> = entries.root(unit).into_iter().collect();
+    let mut seen = BTreeSet::new();
+    let mut roots = Vec::new();
+    while let Some(root) = unread.pop() {
+        if seen.insert((root.supplementary(), root.section_offset())) {
+            let imports = root.children().into_iter().filter(|it| it.tag() == Some(gimli::DW_TAG_imported_unit));
+            unread.extend(imports.filter_map(|import| entries.reference(&import, gimli::DW_AT_import)));
+            roots.push(root);
+        }
+    }
+    roots
+}
+
+fn atomic_names_in<'a>(entries: &Entries<'a>, root: &Entry<'a>) -> Vec<AtomicName> {
+    let mut cursor = root.unit.entries();
+    let mut depth = 0;
+    let mut names = Vec::new();
+    while let Ok(Some((step, found))) = cursor.next_dfs() {
+        depth += step;
+        let entry = root.sibling(found.offset());
+        let is_named = matches!(
+            found.tag(),
+            gimli::DW_TAG_member
+                | gimli::DW_TAG_variable
+                | gimli::DW_TAG_formal_parameter
+                | gimli::DW_TAG_typedef
+                | gimli::DW_TAG_subprogram
+        );
+        if !is_named || !leads_to_atomic(entries, &entry) {
+            continue;
+        }
+        let Some(name) = entries.name(&entry) else { continue };
+        names.push(match entry.number(gimli::DW_AT_decl_line) {
+            _ if found.tag() == gimli::DW_TAG_member => AtomicName::Member(name),
+            Some(line) if depth > 1 => AtomicName::Local(name, line as u32),
+            _ => AtomicName::Global(name),
+        });
+    }
+    names
 }
 
 fn leads_to_atomic<'a>(entries: &Entries<'a>, entry: &Entry<'a>) -> bool {
@@ -157,5 +191,14 @@ fn line_table(entries: &Entries<'_>, offset: usize) -> Option<LineTable> {
     let paths = header.file_names().iter().map(|file| units::path_of(unit, header, file, &folder).unwrap_or_default());
     let files: Vec<PathBuf> = paths.map(PathBuf::from).collect();
     rows.retain(|row| row.file < files.len());
-    Some(LineTable { unit: offset, language: units::language(&root), files, rows })
+    let macros = [gimli::DW_AT_macros, gimli::DW_AT_GNU_macros, gimli::DW_AT_macro_info];
+    let lists_headers = macros.into_iter().any(|name| root.value(name).is_some());
+    Some(LineTable {
+        unit: offset,
+        language: units::language(&root),
+        folder: folder.into(),
+        lists_headers,
+        files,
+        rows,
+    })
 }

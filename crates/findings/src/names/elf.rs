@@ -218,12 +218,17 @@ fn separate_debug_file(path: &Path, elf: &Elf<'_>, build_id: &[u8], roots: &[Pat
 }
 
 /// Finds the supplementary file, into which `dwz` moves debug information that several files share.
-fn supplement(path: &Path, roots: &[PathBuf]) -> Option<PathBuf> {
+pub(super) fn supplement(path: &Path, roots: &[PathBuf]) -> Option<PathBuf> {
     let file = ReadCache::new(File::open(path).ok()?);
     let (name, build_id) = Elf::parse(&file).ok()?.gnu_debugaltlink().ok()??;
     let by_id = roots.iter().filter_map(|root| Some(root.join(by_build_id(build_id)?)));
     let beside = path.parent().map(|folder| folder.join(String::from_utf8_lossy(name).as_ref()));
     by_id.chain(beside).find(|candidate| is_of(candidate, build_id))
+}
+
+/// The build ID of the supplementary file that the debug file at `path` needs, if any.
+pub(super) fn supplement_id(path: &Path) -> Option<Vec<u8>> {
+    with_elf(path, |elf| Some(elf.gnu_debugaltlink().ok()??.1.to_vec()))?
 }
 
 fn is_of(path: &Path, build_id: &[u8]) -> bool {

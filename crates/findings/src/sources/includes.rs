@@ -7,9 +7,11 @@ use super::tokens::{Token, after, sections};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-const SYSTEM_FOLDERS: [&str; 3] = ["/usr/include", "/usr/include/x86_64-linux-gnu", "/usr/local/include"];
-/// Headers in a folder of the compiler or its wrapper, besides `std*.h`, `*intrin.h` and those of C++.
-const COMPILER_HEADERS: [&str; 7] = ["cpuid.h", "cxxabi.h", "float.h", "iso646.h", "mpi.h", "omp.h", "unwind.h"];
+/// Where a compiler looks without being told.
+pub const SYSTEM_FOLDERS: [&str; 3] = ["/usr/include", "/usr/include/x86_64-linux-gnu", "/usr/local/include"];
+/// Headers in a folder of the compiler or its wrapper, besides `*intrin.h` and those of C++.
+const COMPILER_HEADERS: &str = "cpuid.h cxxabi.h float.h iso646.h mm_malloc.h mpi.h omp.h quadmath.h stdalign.h stdarg.h \
+    stdatomic.h stdbool.h stdckdint.h stddef.h stdint.h stdio.h stdlib.h stdnoreturn.h unwind.h";
 
 /// The names in the `#include` directives.
 pub(super) fn names(tokens: &[Token<'_>]) -> Vec<String> {
@@ -19,7 +21,7 @@ pub(super) fn names(tokens: &[Token<'_>]) -> Vec<String> {
 }
 
 /// The folders to search: those above the known `files` of a unit, and an `include` in each.
-pub(super) fn folders<'a>(files: impl Iterator<Item = &'a Path>) -> BTreeSet<PathBuf> {
+pub fn folders<'a>(files: impl Iterator<Item = &'a Path>) -> BTreeSet<PathBuf> {
     let above: BTreeSet<&Path> = files.flat_map(Path::ancestors).collect();
     above.into_iter().flat_map(|it| [it.to_owned(), it.join("include")]).filter(|it| it.is_dir()).collect()
 }
@@ -36,10 +38,15 @@ pub(super) fn resolve(name: &str, includer: &Path, folders: &BTreeSet<PathBuf>) 
     }
     let found: Vec<PathBuf> = folders.iter().filter_map(|folder| within(folder)).collect();
     let is_known = !found.is_empty()
-        || name.starts_with("std")
-        || name.starts_with("bits/")
-        || name.ends_with("intrin.h")
-        || COMPILER_HEADERS.contains(&name)
+        || is_of_compiler(name)
         || SYSTEM_FOLDERS.iter().any(|folder| within(Path::new(folder)).is_some());
     is_known.then_some(found)
+}
+
+/// Whether the header `name` comes with the compiler, whose folders are not searched.
+pub fn is_of_compiler(name: &str) -> bool {
+    !name.contains('.')
+        || ["bits/", "sanitizer/"].iter().any(|folder| name.starts_with(folder))
+        || name.ends_with("intrin.h")
+        || COMPILER_HEADERS.split(' ').any(|header| header == name)
 }

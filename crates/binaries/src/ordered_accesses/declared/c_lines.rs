@@ -5,14 +5,13 @@
 //! that is found in error only adds events.
 
 use super::c_text::{self, Directive, Statement};
+use super::headers::{Reach, Search};
 use crate::ordered_accesses::openmp::read_source;
 use relive_findings::names::{AtomicName, is_atomic_operation};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 const BUILTINS: [&str; 4] = ["__atomic_", "__c11_atomic_", "__sync_", "atomic_"];
-/// Where a header is looked for, besides the folders of the source files and their parents.
-const INCLUDE_FOLDERS: [&str; 3] = ["/usr/local/include", "/usr/include", "/usr/include/x86_64-linux-gnu"];
 
 /// The C and C++ source of one binary.
 pub(super) struct CSources {
@@ -31,42 +30,26 @@ fn is_builtin(word: &str) -> bool {
 }
 
 impl CSources {
-    /// Reads `files`, and the macros of the headers that they include. A line table leaves out a header that has no code.
-    pub(super) fn read(files: &BTreeSet<&Path>) -> Self {
-        let near = files.iter().flat_map(|file| file.ancestors().skip(1).take(2));
-        let folders: BTreeSet<&Path> = near.chain(INCLUDE_FOLDERS.map(Path::new)).collect();
-        let mut sources = Self { texts: HashMap::new(), users: HashMap::new(), atomic_macros: HashSet::new() };
-        let mut unread: Vec<PathBuf> = files.iter().map(PathBuf::from).collect();
-        let mut known: HashSet<PathBuf> = HashSet::new();
-        let mut searched: HashSet<String> = HashSet::new();
-        while let Some(path) = unread.pop() {
-            let is_wanted = files.contains(&*path) && !sources.texts.contains_key(&path);
-            let is_new = path.canonicalize().is_ok_and(|real| known.insert(real));
-            let Some(text) = (is_new || is_wanted).then(|| read_source(&path)).flatten() else { continue };
-            // The standard library's own macros hide no atomic access, and its headers are many.
-            let is_standard = path.components().any(|part| part.as_os_str() == "c++");
-            for directive in if is_standard { Vec::new() } else { c_text::directives(&text) } {
-                match directive {
-                    Directive::Include(name) => {
-                        unread.push(path.with_file_name(name));
-                        if searched.insert(name.to_owned()) {
-                            unread.extend(folders.iter().map(|folder| folder.join(name)).filter(|it| it.is_file()));
-                        }
-                    }
-                    Directive::Define(name, words) => sources.define(name, &words),
+    /// Reads the files of `search`, and the macros of the headers that they include.
+    pub(super) fn read(search: &Search<'_>) -> Self {
+        let texts = search.files.iter().filter_map(|&path| Some((path.to_owned(), read_source(path)?))).collect();
+        let mut sources = Self { texts, users: HashMap::new(), atomic_macros: HashSet::new() };
+        search.read(Reach::All, |_, directives| {
+            for directive in directives {
+                if let Directive::Define(name, words) = directive {
+                    sources.define(name, words);
                 }
             }
-            if is_wanted {
-                sources.texts.insert(path, text);
-            }
-        }
+        });
         let builtins = sources.users.keys().filter(|word| is_builtin(word)).cloned();
         sources.atomic_macros = sources.with_macros(builtins.collect());
         sources
     }
 
     fn define(&mut self, name: &str, words: &[&str]) {
-        for &word in words {
+        // `_Pragma("omp atomic")` makes its statement atomic, as a builtin does.
+        let pragma = words.windows(2).any(|pair| pair == ["omp", "atomic"]).then_some("_Atomic");
+        for word in words.iter().copied().chain(pragma) {
             self.users.entry(word.to_owned()).or_default().push(name.to_owned());
         }
     }
@@ -148,7 +131,7 @@ impl<'a> Scope<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::CSources;
+    use super::{CSources, Search};
     use relive_findings::names::AtomicName::{Global, Local, Member};
     use std::collections::BTreeSet;
     use std::fs;
@@ -175,7 +158,8 @@ mod tests {
         fs::write(&file, text).unwrap();
         let names = [Local("p".into(), 2), Member("head".into()), Global("done".into())];
         let marked = (1..).zip(text.lines()).filter(|(_, line)| line.ends_with("marked") || line.contains("_Atomic"));
-        let found = CSources::read(&BTreeSet::from([&*file])).lines(&file, &names);
+        let found =
+            CSources::read(&Search { files: BTreeSet::from([&*file]), ..Search::default() }).lines(&file, &names);
         assert_eq!(found, marked.map(|(number, _)| number).collect());
     }
 }

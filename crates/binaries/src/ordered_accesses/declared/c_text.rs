@@ -25,6 +25,55 @@ pub(super) enum Directive<'a> {
     /// The macro's name, and the words of its replacement that are no parameters.
     Define(&'a str, Vec<&'a str>),
     Include(&'a str),
+    /// An `#include` whose file this macro names.
+    ComputedInclude(&'a str),
+}
+
+/// Macros that no compiler for Linux on x86-64 defines, and those that each one does.
+const UNDEFINED: &str = "0 _WIN32 _WIN64 WIN32 _MSC_VER __MINGW32__ __CYGWIN__ __APPLE__ __MACH__ __FreeBSD__ __NetBSD__ \
+    __OpenBSD__ __DragonFly__ __sun _AIX __HAIKU__ __ANDROID__ __EMSCRIPTEN__ __aarch64__ __arm__ __ARM_NEON __riscv";
+const DEFINED: &str = "1 __linux__ __unix__ __x86_64__ __GNUC__";
+
+/// An open `#if`.
+#[derive(Clone, Copy, Default)]
+struct Conditional {
+    /// The present branch is certainly not compiled.
+    is_skipped: bool,
+    /// Nor is any later one.
+    is_decided: bool,
+}
+
+/// The value of a condition that only asks for the platform.
+fn platform_condition(text: &str) -> Option<bool> {
+    let text = text.split("/*").next()?.split("//").next()?.trim();
+    let names: Vec<&str> = words(text).filter(|word| *word != "defined").collect();
+    if let (Some(rest), [_]) = (text.strip_prefix('!'), &names[..]) {
+        return platform_condition(rest).map(|value| !value);
+    }
+    if names.is_empty() || text.contains(['!', '<', '>', '=']) {
+        return None;
+    }
+    let are_in = |list: &str| names.iter().all(|name| list.split(' ').any(|listed| listed == *name));
+    if are_in(UNDEFINED) { Some(false) } else { are_in(DEFINED).then_some(true) }
+}
+
+/// Applies `directive` to the `open` conditionals, if it belongs to one.
+fn follow_conditionals(open: &mut Vec<Conditional>, directive: &str) {
+    let (keyword, condition) = directive.split_at(directive.bytes().take_while(|&byte| is_of_word(byte)).count());
+    let value = match keyword {
+        "if" | "ifdef" | "elif" | "elifdef" => platform_condition(condition),
+        "ifndef" | "elifndef" => platform_condition(condition).map(|value| !value),
+        "else" => Some(true),
+        "endif" => return open.truncate(open.len().saturating_sub(1)),
+        _ => return,
+    };
+    if keyword.starts_with("if") {
+        open.push(Conditional::default());
+    }
+    if let Some(last) = open.last_mut() {
+        last.is_skipped = last.is_decided || value == Some(false);
+        last.is_decided |= value == Some(true);
+    }
 }
 
 fn is_of_word(byte: u8) -> bool {
@@ -41,14 +90,20 @@ fn continued_line(text: &str) -> usize {
     ends.find(|&at| !text[..at].trim_end_matches('\r').ends_with('\\')).unwrap_or(text.len())
 }
 
+/// The directives of `text`, without those that include a header for another platform.
 pub(super) fn directives(mut text: &str) -> Vec<Directive<'_>> {
     let mut found = Vec::new();
+    let mut open = Vec::new();
     while !text.is_empty() {
         let (line, rest) = text.split_at(continued_line(text));
         text = rest.get(1..).unwrap_or_default();
         let Some(directive) = line.trim_start().strip_prefix('#').map(str::trim_start) else { continue };
-        if let Some(name) = directive.strip_prefix("include") {
-            found.extend(name.split(['"', '<', '>']).nth(1).map(Directive::Include));
+        follow_conditionals(&mut open, directive);
+        if let Some(operand) = directive.strip_prefix("include")
+            && !open.iter().any(|conditional| conditional.is_skipped)
+        {
+            let named = operand.split(['"', '<', '>']).nth(1).map(Directive::Include);
+            found.extend(named.or_else(|| words(operand).next().map(Directive::ComputedInclude)));
         } else if let Some(definition) = directive.strip_prefix("define").map(str::trim_start) {
             let (name, rest) = definition.split_at(definition.bytes().take_while(|&byte| is_of_word(byte)).count());
             let (parameters, body) = rest.strip_prefix('(').and_then(|rest| rest.split_once(')')).unwrap_or(("", rest));
@@ -145,6 +200,22 @@ mod tests {
             Directive::Define("M", vec!["p"]),
         ];
         assert_eq!(found, wanted);
+    }
+
+    #[test]
+    fn only_the_headers_of_other_platforms_are_left_out() {
+        for (condition, wanted) in [
+            ("ifdef _WIN32 // comment", &["b", "c"][..]),
+            ("if defined(__APPLE__) || defined(__FreeBSD__)", &["b", "c"]),
+            ("if !defined(_WIN32)", &["a", "c"]),
+            ("ifdef __linux__", &["a", "c"]),
+            ("if defined(_WIN32) || HAVE_A", &["a", "b", "c"]),
+            ("ifndef GUARD", &["a", "b", "c"]),
+        ] {
+            let text = format!("#{condition}\n#if X\n#include <a>\n#endif\n#else\n#include <b>\n#endif\n#include <c>");
+            let wanted: Vec<_> = wanted.iter().copied().map(Directive::Include).collect();
+            assert_eq!(directives(&text), wanted, "{condition}");
+        }
     }
 
     proptest! {

@@ -2,6 +2,7 @@
 
 use super::binary::Binary;
 use super::gap::Gap;
+use super::headers::{Reach, Search};
 use super::marks::{self, Marks, Ranges};
 use super::search::{self, Found, Knowledge, Undescribed};
 use crate::ordered_accesses::openmp::read_source;
@@ -74,14 +75,18 @@ pub(super) fn is_users_and_stripped(path: &Path) -> bool {
 }
 
 /// Asks the client of elfutils for the debug file with this build ID. It keeps a cache of its own.
-fn fetch_debug(build_id: &[u8]) -> Option<DebugInfo> {
+fn fetch_debug(build_id: &[u8], fetch: Fetch) -> Option<PathBuf> {
+    if fetch == Fetch::Never || !has_debuginfod() {
+        return None;
+    }
     let id = build_id.iter().fold(String::new(), |mut id, byte| {
         let _ = write!(id, "{byte:02x}");
         id
     });
     let mut command = Command::new("debuginfod-find");
     let found = command.args(["debuginfo", &id]).stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
-    DebugInfo::open(Path::new(str::from_utf8(&found.stdout).ok()?.trim_end()), &roots())
+    let path = str::from_utf8(&found.stdout).ok()?.trim_end();
+    found.status.success().then(|| path.into())
 }
 
 impl<'a> File<'a> {
@@ -103,13 +108,12 @@ impl<'a> File<'a> {
         if Kind::ThreadLibrary.includes(name(path)) {
             return Origin::ThreadLibrary;
         }
-        let mut debug = DebugInfo::open(path, &roots());
+        let open = |file: &Path| DebugInfo::open_whole(file, &roots(), |build_id| fetch_debug(build_id, fetch));
+        let debug = open(path);
         if debug.is_none() && is_of_distribution(path) && !search::has_atomic_instructions(binary) {
             return Origin::NoAtomics;
         }
-        if debug.is_none() && fetch == Fetch::IfSetUp && has_debuginfod() {
-            debug = binary.build_id().and_then(fetch_debug);
-        }
+        let debug = debug.or_else(|| open(&fetch_debug(binary.build_id()?, fetch)?));
         let Some(debug) = debug else { return Origin::Stripped };
         let tables = debug.line_tables();
         let undescribed = Undescribed::in_file(binary, &Ranges::described_by(&tables));
@@ -158,13 +162,17 @@ impl<'a> File<'a> {
 
     fn gap_in_sources(&self, debug: &DebugInfo, tables: &[LineTable]) -> Option<Gap> {
         let built = self.path.metadata().and_then(|file| file.modified()).ok()?;
-        let sources: BTreeSet<&Path> = tables.iter().flat_map(marks::sources_of).collect();
+        let mut sources: BTreeSet<PathBuf> = tables.iter().flat_map(marks::sources_of).map(PathBuf::from).collect();
+        let missing = Search::of(tables).read(Reach::Own, |header, _| _ = sources.insert(header.to_owned()));
         for source in sources {
             match source.metadata().and_then(|file| file.modified()) {
-                Ok(modified) if modified > built => return Some(Gap::Rebuild(source.to_owned())),
-                Ok(_) if read_source(source).is_some() => {}
-                _ => return Some(Gap::Source(source.to_owned())),
+                Ok(modified) if modified > built => return Some(Gap::Rebuild(source)),
+                Ok(_) if read_source(&source).is_some() => {}
+                _ => return Some(Gap::Source(source)),
             }
+        }
+        if let Some(name) = missing {
+            return Some(Gap::Header(name));
         }
         let in_c = tables.iter().filter(|table| table.language == Language::C);
         let untyped = in_c.filter(|table| !debug.shows_atomic_types(table.unit));

@@ -18,6 +18,8 @@ pub enum Gap {
     Source(PathBuf),
     /// This one has changed since the build.
     Rebuild(PathBuf),
+    /// The header with this name was not found.
+    Header(String),
     /// This C file was compiled with debug information that does not show `_Atomic` types.
     Types(PathBuf),
     /// It has more accesses to order than a recording has room for.
@@ -36,6 +38,9 @@ impl fmt::Display for Gap {
             Self::Lines(None) => write!(f, "has code without debug information; {BUILD}"),
             Self::Source(path) => write!(f, "was built from {}, which cannot be read; restore that", path.display()),
             Self::Rebuild(path) => write!(f, "is older than {}; build it again", path.display()),
+            Self::Header(name) => {
+                write!(f, "includes {name}, which was not found; build it with -g3, in Clang with -g -fdebug-macro")
+            }
             Self::Types(path) => write!(f, "has no _Atomic types for {}; build that with -g -gdwarf-5", path.display()),
             Self::Room => f.write_str("has more atomic accesses than a recording can order; use --level serial"),
         }

@@ -1,6 +1,7 @@
 //! Marks the code of a file by what its debug information and its source say about atomic accesses there.
 
 use super::c_lines::CSources;
+use super::headers::Search;
 use crate::ordered_accesses::openmp::Constructs;
 use relive_findings::names::{DebugInfo, Language, LineRow, LineTable};
 use std::collections::{BTreeSet, HashMap};
@@ -75,8 +76,7 @@ pub(super) fn sources_of(table: &LineTable) -> BTreeSet<&Path> {
         let is_fortran =
             path.extension().is_some_and(|it| it.as_encoded_bytes().to_ascii_lowercase().starts_with(b"f"));
         match table.language {
-            // Compilers invent names such as `<built-in>`. A split unit has no language, and counts as C++.
-            Language::C | Language::Cpp => !path.to_string_lossy().ends_with('>') && !is_rust(path),
+            Language::C | Language::Cpp => is_c_source(path),
             Language::Other => is_fortran,
             Language::Rust => false,
         }
@@ -84,8 +84,9 @@ pub(super) fn sources_of(table: &LineTable) -> BTreeSet<&Path> {
     with_code.into_iter().map(|file| table.files[file].as_path()).filter(is_wanted).collect()
 }
 
-fn is_rust(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| extension == "rs")
+/// Compilers invent names such as `<built-in>`. A split unit of Rust has no language, and counts as C++.
+pub(super) fn is_c_source(path: &Path) -> bool {
+    !path.to_string_lossy().ends_with('>') && path.extension().is_none_or(|extension| extension != "rs")
 }
 
 fn is_rust_without_atomics(path: &Path) -> bool {
@@ -123,8 +124,7 @@ impl Marks {
 }
 
 fn statements(debug: &DebugInfo, tables: &[LineTable]) -> Vec<Range<u64>> {
-    let in_c = tables.iter().filter(|table| table.language != Language::Other);
-    let sources = CSources::read(&in_c.flat_map(sources_of).collect());
+    let sources = CSources::read(&Search::of(tables));
     let mut constructs = Constructs::new(SystemTime::now());
     let mut without_names: HashMap<&Path, BTreeSet<u32>> = HashMap::new();
     let mut found = Vec::new();
