@@ -11,12 +11,13 @@ mod table;
 pub(crate) use hiding::hide_untranslatable;
 pub use hiding::{BelowLevel, CpuLevel, restrict};
 
+use crate::program_names::Kind;
 use crate::{binary_id, cpuid};
 use relive_sys::abi::cpuid::{Leaf, emulate_cpuid};
 use relive_trace::manifest::Manifest;
 use std::fs;
 use std::path::PathBuf;
-use table::{FEATURES, Feature, Need};
+use table::{FEATURES, Feature, GENERATED, Need};
 
 /// The features that a recorded run can have used, and that this processor lacks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,8 +61,13 @@ fn usable(offered: &[&'static Feature], binaries: impl FnOnce() -> Vec<PathBuf>)
     let set_of = |feature: &&Feature| if let Need::IfInCode(set) = feature.need { Some(set) } else { None };
     let mut unseen: Vec<_> = offered.iter().filter_map(set_of).collect();
     if !unseen.is_empty() {
+        let binaries = binaries();
+        let mut names = binaries.iter().filter_map(|path| path.file_name()?.to_str());
+        if names.any(|name| Kind::CodeGenerator.includes(name)) {
+            unseen.retain(|set| !GENERATED.contains(set));
+        }
         // A file that cannot be read stops the replay with a message of its own.
-        for bytes in binaries().iter().filter_map(|path| fs::read(path).ok()) {
+        for bytes in binaries.iter().filter_map(|path| fs::read(path).ok()) {
             let found = code::sets_in(&bytes, &unseen);
             unseen.retain(|set| !found.contains(set));
         }
@@ -131,6 +137,13 @@ mod tests {
         let here = processor(INTEL, &["sse4a", "clzero", "avx_ifma", "avx2"]);
         let needed = usable(&lacking(&processor(AMD, &[]), &here), Vec::new);
         assert_eq!(needed.iter().map(|feature| feature.name).collect::<Vec<_>>(), ["avx2"]);
+    }
+
+    #[test]
+    fn a_virtual_machine_needs_what_it_generates() {
+        let lacking = lacking(&processor(AMD, &[]), &processor(INTEL, &["sse4a", "aes", "sha_ni"]));
+        let needed = usable(&lacking, || vec!["trace/libjvm.so.kept-1-2-3-4".into()]);
+        assert_eq!(needed.iter().map(|feature| feature.name).collect::<Vec<_>>(), ["aes", "sha_ni"]);
     }
 
     #[test]

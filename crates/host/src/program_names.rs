@@ -32,6 +32,8 @@ pub enum Kind {
     NodeLibrary,
     /// The Java virtual machine.
     JavaLibrary,
+    /// It generates code for the optional extensions of the processor.
+    CodeGenerator,
     /// A runtime of OpenMP.
     OpenMpLibrary,
     /// `OpenBLAS`.
@@ -101,6 +103,11 @@ const fn row(kind: Kind) -> Row {
         Kind::PythonLibrary => (Form::Prefix, "libpython", SERIAL),
         Kind::NodeLibrary => (Form::Prefix, "libnode.so", SERIAL),
         Kind::JavaLibrary => (Form::Prefix, "libjli.so libjvm.so", SERIAL),
+        Kind::CodeGenerator => (
+            Form::Prefix,
+            "libjvm.so libclrjit.so",
+            "a replay needs the recording processor's extensions for vectors and cryptography",
+        ),
         Kind::OpenMpLibrary => (Form::Prefix, "libgomp libomp.so libomp5 libiomp5", SERIAL),
         Kind::OpenBlasLibrary => (Form::Part, "openblas", "a rank that loads it gets the serial level"),
         Kind::SystemLibrary => (

@@ -61,6 +61,14 @@ pub(super) enum Need {
     IfInCode(Set),
 }
 
+/// The optional sets that the virtual machines of Java and .NET may generate, and that no file then shows.
+#[rustfmt::skip]
+pub(super) const GENERATED: &[Set] = &[
+    Set::PCLMULQDQ, Set::AES, Set::ADX, Set::SHA, Set::SHA512, Set::GFNI, Set::VAES, Set::VPCLMULQDQ, Set::AVX_VNNI,
+    Set::AVX_IFMA, Set::AVX512_IFMA, Set::AVX512_VBMI, Set::AVX512_VBMI2, Set::AVX512_VNNI, Set::AVX512_BITALG,
+    Set::AVX512_VPOPCNTDQ, Set::AVX512_FP16,
+];
+
 /// An instruction set extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Feature {
