@@ -51,7 +51,7 @@ pub(crate) unsafe fn patch(range: &Range<usize>, file: &File, offset: usize) {
     let is_current = control::format_is_at_least(SHARED_READS_SINCE);
     // The additional ordered accesses are part of the cache key.
     let variant = ordered.iter().map(|&at| at as u64).chain([is_current.into()]);
-    let find = if is_current { find } else { find_as_released };
+    let find = if is_current { find } else { find_before_18 };
     let sites = sites::cached(file, code, offset, variant, || find(code, offset, &mut known, &ordered));
     lines::choose_protocol(is_current);
     let traps = if is_current && schedule::needs_own_addresses() { Traps::Always } else { sites::traps() };
@@ -88,7 +88,7 @@ fn find(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, ordered: &[usi
 }
 
 /// Like [`find`], for a trace whose recording has left out accesses with a VEX prefix, and some that follow a `ret`.
-fn find_as_released(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, ordered: &[usize]) -> Vec<Site> {
+fn find_before_18(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, ordered: &[usize]) -> Vec<Site> {
     let has_no_vex = |&at: &usize| Instruction::at(&code[at..]).is_some_and(|found| found.map < 2);
     let mut sites: Vec<Site> = Vec::new();
     atomics::find(code, offset, known, |site| sites.push(site));

@@ -76,7 +76,7 @@ pub(crate) struct AtomicState {
     pub(crate) reading: AtomicU32,
     /// In a recording: the chunk of the last mark, the number of the event that would continue it, and its count.
     pub(crate) mark: Cell<Option<(*mut ChunkHeader, u64, *mut u16)>>,
-    /// The number of such events so far. It stays 0 in released formats.
+    /// The number of such events so far. It stays 0 before format 18.
     pub(crate) events: Cell<u64>,
     /// In a replay: the address that the instruction accesses, and whether it only reads.
     pub(crate) replayed: Cell<Option<(usize, bool)>>,

@@ -26,15 +26,15 @@ use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::syscall;
 
 pub(super) fn of_format(is_current: bool) -> Hooks {
-    if is_current { Hooks::Quick([enter, leave]) } else { Hooks::Full([enter_as_released, leave_as_released]) }
+    if is_current { Hooks::Quick([enter, leave]) } else { Hooks::Full([enter_before_18, leave_before_18]) }
 }
 
-unsafe extern "C" fn enter_as_released(saved: *mut SavedRegisters) {
+unsafe extern "C" fn enter_before_18(saved: *mut SavedRegisters) {
     // SAFETY: the stub passes the registers that it saved.
     runtime_stack::with(|| before_instruction(unsafe { &*saved }));
 }
 
-unsafe extern "C" fn leave_as_released(_: *mut SavedRegisters) {
+unsafe extern "C" fn leave_before_18(_: *mut SavedRegisters) {
     complete();
 }
 
@@ -244,7 +244,7 @@ fn replayed_line(address: usize) -> Result<&'static Line, &'static ObjectClock> 
     } else if lines::may_share() {
         Ok(lines::at(lines::index_of(address)).1)
     } else {
-        Err(lines::released_clock(address))
+        Err(lines::clock_before_18(address))
     }
 }
 

@@ -19,8 +19,8 @@ use relive_patch::atomics::AtomicInsnLock;
 /// by the first line only. Few accesses do, and the hardware transfers a line as a whole anyway.
 pub(super) const LINE_BYTES: usize = 64;
 const LINES: usize = 1 << 14;
-/// The size of the table in released formats.
-const RELEASED_LINES: usize = 1 << 12;
+/// The size of the table before format 18.
+const LINES_BEFORE_18: usize = 1 << 12;
 /// A line becomes shared when a load has followed another thread's this often since the last write. Ending that state
 /// costs a cache miss for each thread.
 const HANDOVERS_BEFORE_SHARING: u32 = 16;
@@ -68,7 +68,7 @@ impl Line {
     }
 }
 
-/// Says whether lines can become shared, which they cannot in released formats.
+/// Says whether lines can become shared, which they cannot before format 18.
 pub(super) fn choose_protocol(may_share: bool) {
     MAY_SHARE.store(may_share, Relaxed);
 }
@@ -99,9 +99,9 @@ pub(super) fn at(index: usize) -> (&'static AtomicInsnLock<Line>, &'static Line)
     (lock, unsafe { lock.unguarded() })
 }
 
-/// The clock of a private `address` in the replay of a released format.
-pub(super) fn released_clock(address: usize) -> &'static ObjectClock {
-    &at(slot_of((address / LINE_BYTES) as u64, RELEASED_LINES)).1.clock
+/// The clock of a private `address` in the replay of a format before 18.
+pub(super) fn clock_before_18(address: usize) -> &'static ObjectClock {
+    &at(slot_of((address / LINE_BYTES) as u64, LINES_BEFORE_18)).1.clock
 }
 
 /// The lock and clock of `address`, if that is in process-shared memory. Such a line never becomes shared.
