@@ -7,7 +7,7 @@
 use super::{Member, Releases, Scope, TaskFrame};
 use crate::clock::Clock;
 use crate::clocks::accumulate;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -15,7 +15,7 @@ use core::sync::atomic::Ordering::SeqCst;
 use relive_sys::sync::lock::Lock;
 
 /// An item of a `depend` clause.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Dependence {
     /// The item's address, or [`Dependence::ALL_MEMORY`].
     pub address: u64,
@@ -45,6 +45,8 @@ pub struct NewTask {
 #[derive(Clone, Debug)]
 pub struct Task {
     new: NewTask,
+    /// The dependences whose tasks it follows: its own, and those that empty tasks pass on to it.
+    awaited: Vec<Dependence>,
     created: Clock,
     scope: Scope,
     siblings: Arc<Children>,
@@ -67,6 +69,23 @@ pub(super) struct Children {
     /// For each address in their `depend` clauses, the readers and the writers. The runtime starts a task only when its
     /// predecessors have finished and before its successors start, so the finished tasks are exactly its predecessors.
     dependences: Lock<BTreeMap<u64, [Releases; 2]>>,
+    /// For each dependence of a deferred child without code, all that this child awaits. Nothing shows when it runs, so
+    /// its successors await those in its place.
+    of_empty_tasks: Lock<BTreeMap<Dependence, BTreeSet<Dependence>>>,
+}
+
+impl Children {
+    /// What a new child with these `dependences` awaits.
+    fn awaited_by(&self, dependences: &[Dependence]) -> Vec<Dependence> {
+        let of_empty_tasks = self.of_empty_tasks.lock();
+        let mut awaited = dependences.to_vec();
+        for &Dependence { address, writes } in dependences {
+            let writers = [address, Dependence::ALL_MEMORY].map(|address| Dependence { address, writes: true });
+            let conflicting = writers.into_iter().chain(writes.then_some(Dependence { address, writes: false }));
+            awaited.extend(conflicting.filter_map(|earlier| of_empty_tasks.get(&earlier)).flatten());
+        }
+        awaited
+    }
 }
 
 /// What is known about the tasks that run one function.
@@ -97,7 +116,8 @@ impl Member<'_> {
         new.is_undeferred |= parent.scope.is_final || parent.scope.team.is_none();
         let scope = Scope { is_final: parent.scope.is_final || new.is_final, ..parent.scope.clone() };
         let (siblings, group) = (Arc::clone(&parent.children), parent.groups.last().cloned());
-        let task = Arc::new(Task { new, created, scope, siblings, group, continues: None });
+        let awaited = siblings.awaited_by(&new.dependences);
+        let task = Arc::new(Task { new, awaited, created, scope, siblings, group, continues: None });
         if !task.new.is_undeferred {
             self.openmp.has_tasks.store(true, SeqCst);
         }
@@ -106,6 +126,18 @@ impl Member<'_> {
         routine.latest = Arc::clone(&task);
         accumulate(&mut routine.creations, &task.created);
         task
+    }
+
+    /// The running task has created a child without code, and has waited for it if that is undeferred.
+    pub fn created_empty_task(&mut self, new: &NewTask) {
+        if new.is_undeferred {
+            return self.wait_for_dependences(&new.dependences);
+        }
+        let children = &self.top().children;
+        let awaited = children.awaited_by(&new.dependences);
+        for &dependence in &new.dependences {
+            children.of_empty_tasks.lock().entry(dependence).or_default().extend(&awaited);
+        }
     }
 
     /// If the running task is the one at `address`, returns its next part. An untied task queues itself again in order
@@ -139,7 +171,7 @@ impl Member<'_> {
             Running { task: Arc::clone(&task), address, is_identified, is_bound: false, suspended: first.map(suspend) }
         });
         self.acquire_clock(&task.created);
-        self.acquire_dependences(&task.siblings, &task.new.dependences);
+        self.acquire_dependences(&task.siblings, &task.awaited);
         self.stack.frames.push(TaskFrame { scope: task.scope.clone(), children, groups, deferred });
         true
     }
@@ -221,7 +253,7 @@ impl Member<'_> {
     /// The running task has waited for those of its children that precede these dependences (`taskwait depend`).
     pub fn wait_for_dependences(&mut self, dependences: &[Dependence]) {
         let children = Arc::clone(&self.top().children);
-        self.acquire_dependences(&children, dependences);
+        self.acquire_dependences(&children, &children.awaited_by(dependences));
     }
 
     /// The running task opens a `taskgroup`.

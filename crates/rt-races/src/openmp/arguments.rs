@@ -15,6 +15,8 @@ const FINAL: u64 = 1 << 1;
 const DEPEND: u64 = 1 << 3;
 const IF: u64 = 1 << 10;
 const NO_GROUP: u64 = 1 << 11;
+/// A flag of GCC's `target` constructs.
+const NO_WAIT: u64 = 1;
 
 /// The region that a call forks.
 pub(super) fn region(abi: Abi, call: &Call) -> RegionKey {
@@ -38,9 +40,14 @@ pub(super) fn gcc_task(call: &Call) -> NewTask {
 
 /// `GOMP_target_ext(device, fn, count, addresses, sizes, kinds, flags, depend, ...)`.
 pub(super) fn gcc_target(call: &Call) -> NewTask {
-    const NO_WAIT: u64 = 1;
     let dependences = if call.on_stack(1) == 0 { Vec::new() } else { gcc_dependences(call.on_stack(1)) };
     NewTask { routine: call.arguments[1], is_undeferred: call.on_stack(0) & NO_WAIT == 0, is_final: false, dependences }
+}
+
+/// `GOMP_target_update_ext(device, count, addresses, sizes, kinds, flags, depend)` and `GOMP_target_enter_exit_data`.
+pub(super) fn gcc_target_data(call: &Call) -> NewTask {
+    let dependences = if call.on_stack(0) == 0 { Vec::new() } else { gcc_dependences(call.on_stack(0)) };
+    NewTask { is_undeferred: call.arguments[5] & NO_WAIT == 0, dependences, ..NewTask::default() }
 }
 
 /// `GOMP_taskloop(fn, data, cpyfn, size, align, flags, ...)`.

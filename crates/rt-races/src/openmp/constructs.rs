@@ -82,6 +82,11 @@ impl<A: Analysis> Step<'_, A> {
             Function::NextTeam if result as u8 != 0 => self.chunks().advance(true),
             Function::Teams | Function::NextTeam => *self.chunks() = Chunks::default(),
             Function::Target => self.calls.target_stack = None,
+            Function::TargetData => self.member().created_empty_task(&arguments::gcc_target_data(call)),
+            Function::EmptyTask => {
+                let dependences = arguments::gcc_dependences(call.arguments[0]);
+                self.member().created_empty_task(&NewTask { dependences, ..NewTask::default() });
+            }
             Function::NextSection => self.chunks().advance_section(is_true),
             Function::NextChunk { is_bool } => self.chunks().advance(if is_bool { result as u8 != 0 } else { is_true }),
             Function::AllocateArray(count) if result != 0 => {

@@ -43,6 +43,10 @@ pub(crate) enum Function {
     NextSection,
     /// GCC's `target`, which is a task on the host.
     Target,
+    /// GCC's `target update`, `enter data` and `exit data`, which on the host are tasks without code.
+    TargetData,
+    /// GCC's `taskwait depend nowait`, which is such a task too.
+    EmptyTask,
     /// The argument with this index is the size of later teams.
     SetThreads(usize),
     /// Returns true if the thread has another chunk that any thread could have got. `is_bool` is false for an `int`.
@@ -152,6 +156,8 @@ impl Function {
             "teams_reg" => Self::Teams,
             "teams4" => Self::NextTeam,
             "target_ext" => Self::Target,
+            "target_update_ext" | "target_enter_exit_data" => Self::TargetData,
+            "taskwait_depend_nowait" => Self::EmptyTask,
             "sections_start" | "sections2_start" | "sections_next" => Self::NextSection,
             _ if name.starts_with("loop_") && (name.contains("dynamic") || name.contains("guided")) => {
                 Self::NextChunk { is_bool: true }
