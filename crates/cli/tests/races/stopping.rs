@@ -1,6 +1,7 @@
-//! An analysis that `--time` or Ctrl-C stops reports what it has.
+//! An analysis that `--time`, Ctrl-C or a stuck replay stops reports what it has.
 
 use relive_testing::site::Site;
+use relive_trace::manifest::Manifest;
 
 /// With an argument it has a race at its start. Then each of its segments touches many lines, which the detector needs
 /// minutes for.
@@ -55,4 +56,20 @@ fn an_early_race_is_reported_after_a_time_limit_and_after_a_signal() {
     expect(&site, "relive races --time 6s T", "update() p.c:5", 66);
     let line = "relive races T & until test $(cat relive-races.*/found-0 | wc -c) -gt 24; do sleep 0.1; done; kill $!; wait $!";
     expect(&site, line, "8 bytes may race", 143);
+}
+
+#[test(full)]
+fn threads_that_lock_each_other_out_end_the_analysis_of_a_long_recording() {
+    const HOUR_MS: u64 = 3_600_000;
+    let site = Site::new();
+    site.run("gcc -g -pthread $GUESTS/libraries/extra_print.c && relive record --level sync -o trace ./a.out n >out")
+        .expect_code(0);
+    let mut manifest = Manifest::read(&site.path("trace")).unwrap();
+    manifest.command[1] = "y".into();
+    manifest.ended_ms = Some(manifest.started_ms + HOUR_MS);
+    manifest.write(&site.path("trace")).unwrap();
+    let ended = site.run("relive races trace");
+    let text = ended.text().split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(text.contains("writes count") && text.contains("blocks outside any"), "{text}{}", ended.stderr);
+    ended.expect_code(66);
 }

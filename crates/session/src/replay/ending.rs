@@ -213,7 +213,8 @@ impl Run<'_> {
         let instrument = &self.replayer.instrument;
         let extra = if instrument.inspection.is_some() { INSPECTION_TIME } else { Duration::ZERO };
         let watch = Watchdog::new(totals, self.duration() * slower + extra, self.policy.is_derived(), Instant::now());
-        watch.with_calls(have_calls).watching(instrument.watched).expecting(instrument.stuck_spin)
+        let watch = watch.with_calls(have_calls).analysed(instrument.races.is_some());
+        watch.watching(instrument.watched).expecting(instrument.stuck_spin)
     }
 
     /// Returns the number of events that each thread must complete. While an MPI trace is derived, a single-threaded

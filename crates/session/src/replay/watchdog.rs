@@ -6,6 +6,7 @@
 //! never declared stuck.
 
 mod kernel;
+mod locked_out;
 
 pub use kernel::{Kernel, Proc};
 use relive_host::procfs::SystemCall;
@@ -97,6 +98,8 @@ pub struct Watchdog {
     totals: Vec<u64>,
     have_calls: Vec<bool>,
     derived: bool,
+    /// The replay serves a race analysis.
+    is_analysed: bool,
     outside_max: Duration,
     working_max: Duration,
     /// The sum of the race detector's work counters in the slots at the last poll.
@@ -157,6 +160,7 @@ impl Watchdog {
             totals,
             have_calls: vec![false; count],
             derived,
+            is_analysed: false,
             outside_max,
             working_max: outside_max * DETECTOR_FACTOR,
             detected: 0,
@@ -436,7 +440,7 @@ impl Watchdog {
         let is_due = all && waited_enough && still >= outside_max;
         match verdict {
             Some(stuck) if is_due && !self.any_can_continue(slots, kernel, now) => Verdict::Stuck(stuck),
-            _ => Verdict::Going,
+            _ => self.locked_out(slots, kernel, now).map_or(Verdict::Going, Verdict::Stuck),
         }
     }
 
