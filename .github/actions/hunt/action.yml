@@ -3,13 +3,13 @@ description: Runs a test under adversarial schedules, and uploads the packed tra
 
 inputs:
   command:
-    description: The program and its arguments. A shell expands them, so put no untrusted text here.
+    description: The test, as one or more lines for `bash -e -o pipefail`. Put no untrusted text here.
     required: true
   time:
     description: How long each job hunts.
     default: 10m
   options:
-    description: Further options of `relive hunt`, such as `--races --jobs 2`. A shell expands them too.
+    description: Further options of `relive hunt`, such as `--races --jobs 2`. A shell expands them.
     default: ""
   seed:
     description: The first seed of the first job.
@@ -24,28 +24,29 @@ inputs:
     description: Patterns of the environment variables whose values stay out of the trace.
     default: "*TOKEN* *SECRET* *PASSWORD* *KEY*"
   name:
-    description: The name of the artifact, to which the shard is appended.
-    default: relive-hunt
+    description: The name of the artifact, to which the shard is appended. By default it is unique, and begins with relive-hunt.
+    default: ""
 
 runs:
   using: composite
   steps:
     - name: Build relive unless it is installed
       shell: bash
-      run: command -v relive || cargo install --locked --path "$GITHUB_ACTION_PATH/../../../crates/cli"
+      run: bash "$GITHUB_ACTION_PATH/install.sh"
     - id: hunt
       shell: bash
       run: bash "$GITHUB_ACTION_PATH/hunt.sh"
+      # A step's variables override those of the job, so these have names that no test uses.
       env:
-        COMMAND: ${{ inputs.command }}
-        TIME: ${{ inputs.time }}
-        OPTIONS: ${{ inputs.options }}
-        SEED: ${{ inputs.seed }}
-        SHARD: ${{ inputs.shard }}
-        CPU: ${{ inputs.cpu }}
-        REDACT: ${{ inputs.redact }}
+        RELIVE_HUNT_COMMAND: ${{ inputs.command }}
+        RELIVE_HUNT_TIME: ${{ inputs.time }}
+        RELIVE_HUNT_OPTIONS: ${{ inputs.options }}
+        RELIVE_HUNT_SEED: ${{ inputs.seed }}
+        RELIVE_HUNT_SHARD: ${{ inputs.shard }}
+        RELIVE_HUNT_CPU: ${{ inputs.cpu }}
+        RELIVE_HUNT_REDACT: ${{ inputs.redact }}
     - if: failure() && steps.hunt.outputs.folder != ''
       uses: actions/upload-artifact@v4
       with:
-        name: ${{ inputs.name }}-${{ inputs.shard }}
+        name: ${{ inputs.name || steps.hunt.outputs.name }}-${{ inputs.shard }}
         path: ${{ steps.hunt.outputs.folder }}

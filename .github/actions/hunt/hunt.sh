@@ -1,25 +1,48 @@
 #!/bin/bash
-# Runs one job's share of a hunt. action.yml describes the variables. The exit status is that of `relive hunt`.
-set -euf -o pipefail
+# Runs one job's share of a hunt. action.yml describes the inputs. The exit status is that of `relive hunt`.
+set -eu -o pipefail
 
-if [[ ! "$SEED $SHARD" =~ ^[0-9]+\ [0-9]+$ ]]; then
-    echo "hunt: the inputs seed and shard must be numbers" >&2
+# The action passes each input as RELIVE_HUNT_NAME. Another caller may leave out the prefix.
+declare -A inputs
+for input in COMMAND TIME OPTIONS SEED SHARD CPU REDACT; do
+    variable=RELIVE_HUNT_$input
+    if [[ ! -v $variable ]]; then variable=$input; fi
+    inputs[$input]=${!variable}
+    # The program must not take it for its own setting.
+    unset "$variable"
+done
+if [[ ! "${inputs[SEED]} ${inputs[SHARD]}" =~ ^[0-9]+\ [0-9]+$ || ! ${inputs[COMMAND]} =~ [^[:space:]] ]]; then
+    echo "hunt: the inputs seed and shard must be numbers, and command must not be empty" >&2
     exit 125
 fi
 work=$(mktemp -d "$RUNNER_TEMP/relive.XXXXXX")
 results=$work/results
 mkdir "$results"
-echo "folder=$results" >>"$GITHUB_OUTPUT"
+# The second upload of a name would fail, and lose its trace.
+printf 'folder=%s\nname=relive-hunt-%s-%s\n' "$results" "${GITHUB_JOB:-job}" "${work##*.}" >>"$GITHUB_OUTPUT"
 
 # No hunt makes a billion runs, so no two jobs share a seed.
-words=(--why --json --time "$TIME" --seed $((10#$SEED + 10#$SHARD * 1000000000)) -o "$work/failure")
-if [ -n "$CPU" ]; then words+=(--cpu "$CPU"); fi
-for pattern in $REDACT; do words+=(--redact-env "$pattern"); done
-# The workflow's author writes both, with the quoting of a shell.
-eval "words+=($OPTIONS -- $COMMAND)"
+words=(--why --json --time "${inputs[TIME]}" -o "$work/failure")
+words+=(--seed $((10#${inputs[SEED]} + 10#${inputs[SHARD]} * 1000000000)))
+if [ -n "${inputs[CPU]}" ]; then words+=(--cpu "${inputs[CPU]}"); fi
+set -f
+for pattern in ${inputs[REDACT]}; do words+=(--redact-env "$pattern"); done
+# The workflow's author writes the options and the command, with the quoting of a shell.
+eval "words+=(${inputs[OPTIONS]}"$'\n)'
+set +fu
 
-# The program must not take them for its own settings.
-export -n COMMAND TIME OPTIONS SEED SHARD CPU REDACT
+# relive must see a lone program itself, to know an MPI launcher and to tell a missing file from a failed test.
+is_lone_program() {
+    local first line=${1//$'\\\n'/} operators=$'[\n;&|<>()`]'
+    read -r first _ <<<"$line"
+    [[ ! ${line%$'\n'} =~ $operators && $first != *=* && ! $(type -t -- "$first") =~ builtin|keyword|function ]]
+}
+if is_lone_program "${inputs[COMMAND]}"; then
+    eval "words+=(-- ${inputs[COMMAND]}"$'\n)'
+else
+    words+=(-- bash -e -o pipefail -c "${inputs[COMMAND]}")
+fi
+
 status=0
 relive hunt "${words[@]}" >"$results/result.json" 2>"$results/report.txt" || status=$?
 if [ $status = 66 ]; then
@@ -33,7 +56,7 @@ echo "::stop-commands::$token"
 cat "$results/report.txt"
 printf '\n::%s::\n' "$token"
 {
-    printf '### relive hunt, shard %s\n\n' "$SHARD"
+    printf '### relive hunt, shard %s\n\n' "${inputs[SHARD]}"
     tail -c 100000 "$results/report.txt" | tr '\r' '\n' | sed 's/^/    /'
 } >>"$GITHUB_STEP_SUMMARY"
 exit $status

@@ -62,7 +62,11 @@ pub(super) fn workflows() -> Outcome {
             .args(crate::tidy::WORKFLOWS)
             .current_dir(run::root()),
     )?;
-    run::step(Command::new(shellcheck).arg(".github/actions/hunt/hunt.sh").current_dir(run::root()))
+    run::step(
+        Command::new(shellcheck)
+            .args([".github/actions/hunt/hunt.sh", ".github/actions/hunt/install.sh"])
+            .current_dir(run::root()),
+    )
 }
 
 /// Checks advisories and sources if cargo-deny is installed, and otherwise counts that check as skipped. It needs the

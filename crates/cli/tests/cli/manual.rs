@@ -130,3 +130,18 @@ fn the_action_splits_the_seeds_and_leaves_a_pack_with_its_report() {
     assert_eq!(in_results("$RELIVE unpack failure.relive && grep -rl swordfish .; echo $?"), "1\n");
     assert!(fs::read_to_string(sandbox.path("summary")).unwrap().contains("\n    <b>\n"));
 }
+
+#[test(full)]
+fn the_action_runs_its_command_as_a_shell_would() {
+    let sandbox = Sandbox::new();
+    let inputs = "SHARD=0 SEED=1 TIME=10m OPTIONS=-n1 REDACT= CPU=".replace(' ', " RELIVE_HUNT_");
+    let commands = [("./good-*\n", 0), ("./good-1\nfalse | ./good-1\n./good-1\n", 66), ("A=b printenv A SEED", 0)];
+    for (command, status) in commands {
+        let run = sandbox.shell(&format!(
+            "{SET_UP}; cp /bin/true good-1; RELIVE_HUNT_COMMAND='{command}' RELIVE_HUNT_{inputs} SEED=own RUNNER_TEMP=$PWD \
+             GITHUB_OUTPUT=outputs GITHUB_STEP_SUMMARY=summary bash '{REPOSITORY}/.github/actions/hunt/hunt.sh'"
+        ));
+        assert_eq!(run.status, Some(status), "{command}: {run:?}");
+    }
+    assert_eq!(sandbox.shell("sort -u outputs | grep -c ^name=").stdout, "3\n", "each artifact has its own name");
+}
