@@ -235,6 +235,15 @@ impl Clocks {
         self.release_of(&mut object, thread);
     }
 
+    /// A fence that `thread` forces on all others: it releases to each of them, and acquires from each. That does not
+    /// order the others among themselves. All threads must have submitted their accesses.
+    pub fn fence_all(&self, thread: u32) {
+        let before = self.threads.advance(thread);
+        for other in self.threads.interrupt_others(thread, &before) {
+            drop(self.threads.acquire(thread, &other));
+        }
+    }
+
     /// Records an arrival at a barrier: a release to all departures of this generation. `parties` is the number of
     /// threads per generation. If it is unknown, a generation is complete when its first thread departs.
     pub fn arrive(&self, thread: u32, key: u64, parties: Option<u32>) {

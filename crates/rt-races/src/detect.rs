@@ -215,6 +215,7 @@ impl Detector {
                 self.flush(me);
                 self.forget_history(me, range);
             }
+            DetectorEvent::FencesAllThreads => self.fence_all_threads(me),
             DetectorEvent::Misuse(kind, mutex) => self.misuse(me, *kind, *mutex),
             // The lines would be submitted twice.
             DetectorEvent::Pauses if self.pass == Pass::Detect && access_tool::touched_lines() <= FEW_LINES => {}

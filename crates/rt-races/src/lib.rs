@@ -98,6 +98,8 @@ enum DetectorEvent<'a> {
     Misuse(relive_race::Kind, u64),
     /// The thread uses the synchronisation object with this first byte.
     UsesObject(Range<u64>),
+    /// The thread has called `membarrier` in a serial trace.
+    FencesAllThreads,
     /// The thread has to wait, at least briefly.
     Pauses,
     /// The thread is about to wait, perhaps forever.

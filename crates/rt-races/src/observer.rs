@@ -34,6 +34,7 @@ impl Observer for RaceDetector {
             Action::LocksLoader => DetectorEvent::Acquire(LOADER_LOCK),
             Action::UnlocksLoader => DetectorEvent::Release(LOADER_LOCK),
             Action::UsesObject(object) if !has_one_thread() => DetectorEvent::UsesObject(range(object, 1)),
+            Action::FencesAllThreads if !has_one_thread() => DetectorEvent::FencesAllThreads,
             Action::Pauses => DetectorEvent::Pauses,
             Action::Waits => DetectorEvent::Waits,
             Action::FindsOnceDone(cell) => DetectorEvent::OnceDone(cell),

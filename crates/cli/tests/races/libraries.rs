@@ -174,6 +174,20 @@ fn a_load_that_the_compiler_has_speculated_races_only_if_its_value_is_used() {
 }
 
 #[test(full)]
+fn constructs_that_move_data_have_dependences() {
+    let site = built("gcc -fopenmp $G/omp_target_data.c");
+    clean(&site, "");
+    racy(&site, "nowait", "value");
+}
+
+#[test(full)]
+fn membarrier_orders_in_both_directions() {
+    let site = built("gcc -DCALL=SYS_membarrier $G/membarrier.c");
+    clean(&site, "");
+    racy(&site, "query", "setting");
+}
+
+#[test(full)]
 fn correct_openmp_programs_have_no_race() {
     needs::CLANG.require();
     for command in ["gcc $G/omp_own_data.c", "clang $G/omp_own_data.c", "gcc $G/omp_target.c", "clang $G/omp_calloc.c"]

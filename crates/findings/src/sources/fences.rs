@@ -32,6 +32,7 @@ impl Definition {
         let uses: BTreeSet<&str> = body.iter().filter(|it| it.kind == Kind::Name).map(|it| it.text).collect();
         let suspects = called(body).filter(|name| has_word(name, &WORDS) && !has_word(name, &WAITING));
         let has_fence = called(body).any(|name| BUILT_IN.contains(&name))
+            || uses.iter().any(|name| matches!(*name, "membarrier" | "SYS_membarrier" | "__NR_membarrier"))
             || body.windows(2).any(|pair| after(pair, &["omp", "flush"]).is_some())
             || body.split(|token| token.text == ";").any(is_quoted_fence);
         Some(Self {

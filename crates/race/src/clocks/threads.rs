@@ -207,6 +207,21 @@ impl Threads {
         self.slots.iter().filter_map(running).collect()
     }
 
+    /// Makes all running threads but `number` acquire `clock`. Returns the clocks that the other threads had before.
+    pub(super) fn interrupt_others(&self, number: u32, clock: &Clock) -> Vec<Clock> {
+        let _creation_lock = self.creation_lock.lock();
+        let mut before = Vec::new();
+        for (_, slot) in (0..).zip(&self.slots).filter(|(other, _)| *other != number) {
+            if let Some(thread) = slot.0.lock().as_mut() {
+                before.push(thread.clock.clone());
+                if !thread.has_ended {
+                    thread.clock.advance_and_merge(clock);
+                }
+            }
+        }
+        before
+    }
+
     /// The number of running threads.
     pub(super) fn count(&self) -> usize {
         self.running.load(Relaxed)

@@ -183,6 +183,15 @@ impl Detector {
         }
     }
 
+    /// Applies the edges of `membarrier`, if [`Self::run_ends`] has submitted the accesses of the other threads.
+    pub(super) fn fence_all_threads(&self, me: u32) {
+        if atomics::get().is_some() && !control::has_flag(flag::DRIVEN) {
+            self.flush(me);
+            self.repeated_releases.lock().clear();
+            self.clocks.fence_all(me);
+        }
+    }
+
     /// Handles the end of the calling thread's run in a serial replay. Runs natively.
     pub(crate) fn run_ends(&self) {
         let Some(thread) = atomics::get().and(thread::current_if_known()) else { return };

@@ -136,6 +136,8 @@ pub enum Action<'a> {
     SharesMemory,
     /// It waits on, or wakes, the futex word at this address.
     UsesFutex(usize),
+    /// It has called `membarrier` while the scheduler had suspended all other threads.
+    FencesAllThreads,
     /// The ordered instruction with this address and these bytes has accessed this address during its turn.
     OrderedAccess(usize, &'static [u8], usize),
     /// It finds that another thread has completed the initialiser with this clock.

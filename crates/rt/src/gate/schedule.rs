@@ -22,6 +22,7 @@ mod inspection;
 pub(crate) mod leaving;
 mod log;
 pub(crate) mod marks;
+mod membarrier;
 pub mod outside;
 mod perturbation;
 mod policy;

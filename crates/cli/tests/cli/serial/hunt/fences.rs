@@ -47,6 +47,17 @@ fn fenced_programs_pass() {
 }
 
 #[test(full)]
+fn membarrier_is_a_fence_in_other_processes() {
+    assert_eq!(hunt(&built("processes", ""), "-n 200 ./program").0, Some(66));
+    for flags in ["-DFIXED", "-DFIXED -static"] {
+        let sandbox = built("processes", flags);
+        let (status, result) = hunt(&sandbox, &format!("-n {} ./program", repetitions(24, 2000)));
+        assert_eq!(status, Some(0), "{flags}: {result}");
+        succeeds(&sandbox, "$RELIVE record --chaos -o trace ./program && $RELIVE replay trace");
+    }
+}
+
+#[test(full)]
 fn gdb_shows_the_buffered_stores_forwards_and_backwards() {
     needs::GDB.require();
     let sandbox = built("deque", "");

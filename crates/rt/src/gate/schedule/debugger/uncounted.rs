@@ -74,6 +74,7 @@ pub(in crate::gate::schedule) fn at_call(progress: &Progress, context: &mut Cont
 /// Called before each system call of the program, and after it with its `result`.
 #[inline]
 pub(crate) fn at_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], result: Option<isize>) {
+    crate::gate::schedule::membarrier::at_syscall(thread, number, arguments, result);
     if result.is_none() {
         crate::gate::schedule::store_buffer::before_syscall(number);
     }
