@@ -21,7 +21,7 @@ static void fence(void) {
 }
 
 int main(int argc, char **argv) {
-    long rounds = argc > 1 ? atol(argv[1]) : 40;
+    long rounds = argc > 1 ? atol(argv[1]) : 200;
     struct round *all = mmap(NULL, rounds * sizeof *all, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     pid_t child = fork();
     if (syscall(SYS_membarrier, MEMBARRIER_CMD_REGISTER_GLOBAL_EXPEDITED, 0, 0)) return 2;

@@ -1,5 +1,6 @@
 //! Gives the program's `membarrier` its effect on the threads that the scheduler has suspended: a fence in each.
 
+use super::direct;
 use crate::gate::operation::Action;
 use crate::state::control;
 use crate::state::thread::Thread;
@@ -23,12 +24,16 @@ pub(super) fn at_syscall(thread: &Thread, number: usize, arguments: &[usize; 6],
     match (arguments[0] as u32, result) {
         // Only its own process can drain a thread's store buffer. A yield puts the caller behind each thread that was
         // preempted with one, and that drains when its thread runs again.
-        (GLOBAL | GLOBAL_EXPEDITED, None) if control::format_is_at_least(GLOBAL_BARRIER_YIELDS_SINCE) => {
-            syscall::sched_yield();
-        }
+        (GLOBAL | GLOBAL_EXPEDITED, None) if control::format_is_at_least(GLOBAL_BARRIER_YIELDS_SINCE) => end_run(),
         (GLOBAL | GLOBAL_EXPEDITED | PRIVATE_EXPEDITED | PRIVATE_EXPEDITED_SYNC_CORE, Some(0)) => {
             Action::FencesAllThreads.report();
         }
         _ => {}
+    }
+}
+
+fn end_run() {
+    if !direct::let_others_run(0) {
+        syscall::sched_yield();
     }
 }
