@@ -42,11 +42,14 @@ int main(int count, char **words) {
     if (is("pi")) word = gettid();
     pthread_t thread;
     pthread_create(&thread, 0, sleeper, 0);
-    usleep(200000);
-    if (is("requeue")) futex(&word, FUTEX_CMP_REQUEUE, 0, 1, &other, 0);
+    while (is("pi") && !(word & FUTEX_WAITERS)) usleep(1000);
+    while (is("requeue") && futex(&word, FUTEX_CMP_REQUEUE, 0, 1, &other, 0) == 0) usleep(1000);
+    // A sleeper that wakes too early misses the message.
     usleep(100000);
     message = 7;
-    long woken = wake();
+    long woken;
+    // On a busy machine the thread may not be asleep yet.
+    while ((woken = wake()) == 0 && !is("pi")) usleep(1000);
     void *seen;
     pthread_join(thread, &seen);
     printf("woke %ld, saw %ld\n", woken, (long)seen);

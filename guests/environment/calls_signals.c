@@ -18,6 +18,8 @@ static void noted(int signal, siginfo_t *info, void *context)
 {
     (void)context;
     codes[signal] = info->si_code;
+    if (signal == SIGALRM)
+        alarm(1);
 }
 
 static void show_codes(void)
@@ -85,21 +87,23 @@ static void sending(void)
     CALL(pidfd_open, -1, 0);
 }
 
+// Both timers repeat: on a busy machine a first signal may come before the wait has begun.
 static void waits(void)
 {
     uint64_t all = 0;
     CALL(alarm, 1);
     CALL(pause);
     show_codes();
-    CALL(alarm, 1);
     CALL(rt_sigsuspend, &all, 8);
+    CALL(alarm, 0);
     show_codes();
     struct sigevent by = {.sigev_notify = SIGEV_SIGNAL, .sigev_signo = SIGUSR2};
-    struct itimerspec span = {{0, 0}, {0, 5000000}};
+    struct itimerspec span = {{0, 50000000}, {0, 5000000}};
     int *timer = room(4);
     CALL(timer_create, CLOCK_MONOTONIC, &by, timer);
     CALL(timer_settime, *timer, 0, &span, NULL);
     CALL(pause);
+    CALL(timer_delete, *timer);
     show_codes();
 }
 

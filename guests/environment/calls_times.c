@@ -49,25 +49,25 @@ static void clocks(void)
     wrote("times", used, sizeof *used);
 }
 
-// A timer that signals ends a sleep.
+// A timer that signals ends a sleep. It repeats: on a busy machine its first signal may come before the sleep has begun.
 static void sleeps(void)
 {
     struct timespec span = {0, 2000000}, long_span = {100, 0}, *left = room(sizeof *left);
-    struct itimerval soon = {{0, 0}, {0, 20000}}, far = {{1, 2}, {3, 4}}, *before = room(sizeof *before);
+    struct itimerval soon = {{0, 20000}, {0, 20000}}, off = {{0, 0}, {0, 0}};
+    struct itimerval far = {{1, 2}, {3, 4}}, *before = room(sizeof *before);
     CALL(nanosleep, &span, left);
     wrote("left", left, sizeof *left);
     CALL(setitimer, ITIMER_REAL, &soon, before);
     wrote("before", before, sizeof *before);
     CALL(nanosleep, &long_span, left);
     wrote("left", left, sizeof *left);
-    CALL(setitimer, ITIMER_REAL, &soon, NULL);
     CALL(clock_nanosleep, CLOCK_MONOTONIC, 0, &long_span, left);
     wrote("left", left, sizeof *left);
     must_be(clock_gettime(CLOCK_MONOTONIC, &span) == 0);
     span.tv_sec += 100;
-    CALL(setitimer, ITIMER_REAL, &soon, NULL);
     CALL(clock_nanosleep, CLOCK_MONOTONIC, TIMER_ABSTIME, &span, left);
     wrote("left", left, sizeof *left);
+    CALL(setitimer, ITIMER_REAL, &off, NULL);
     CALL(setitimer, ITIMER_VIRTUAL, &far, NULL);
     CALL(getitimer, ITIMER_VIRTUAL, before);
     wrote("virtual", before, sizeof *before);

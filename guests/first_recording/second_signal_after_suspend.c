@@ -11,7 +11,10 @@ static void on_signal(int number) {
 }
 
 int main(void) {
-    sigset_t waiting;
+    sigset_t timer, waiting;
+    sigemptyset(&timer);
+    sigaddset(&timer, SIGALRM);
+    sigprocmask(SIG_BLOCK, &timer, NULL);
     sigemptyset(&waiting);
     sigaddset(&waiting, SIGTERM);
     signal(SIGALRM, on_signal);

@@ -5,7 +5,6 @@
 static pthread_mutex_t table = PTHREAD_MUTEX_INITIALIZER;
 static int replies;
 static void *answer(void *call) {
-    usleep(50000);
     pthread_mutex_lock(&table);
     replies++;
     pthread_mutex_unlock(&table);
@@ -16,8 +15,8 @@ int main(void) {
     pthread_cond_t *call = malloc(sizeof *call);
     pthread_cond_init(call, 0);
     pthread_t t;
-    pthread_create(&t, 0, answer, call);
     pthread_mutex_lock(&table);
+    pthread_create(&t, 0, answer, call);
     while (replies == 0) pthread_cond_wait(call, &table);
     pthread_mutex_unlock(&table);
     usleep(50000);

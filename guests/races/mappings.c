@@ -4,19 +4,12 @@
 #include <sys/ipc.h>
 #include <sys/mman.h>
 #include <sys/shm.h>
-#include <time.h>
 
 enum { PAGE = 4096, PAGES = 8 };
 
 static int contents;
 static char *places[2];
 static char *lasting;
-
-static void later(void)
-{
-    struct timespec while_the_other_does = {0, 100 * 1000 * 1000};
-    nanosleep(&while_the_other_does, NULL);
-}
 
 static void look_through(int which, char *place, long bytes)
 {
@@ -105,7 +98,7 @@ static void *one(void *argument)
 
 static void *other(void *argument)
 {
-    later();
+    outlive_the_other();
     how(1);
     return argument;
 }

@@ -2,6 +2,7 @@
 // alike, wherever the runtime puts its delivery.
 #include "../transcript.h"
 #include <poll.h>
+#include <semaphore.h>
 #include <setjmp.h>
 #include <signal.h>
 #include <sys/epoll.h>
@@ -120,26 +121,29 @@ static void itself(void)
     }
 }
 
-static void *sleeping(void *argument)
+static void *sleeping(void *has_woken)
 {
     struct timespec long_time = {50, 0};
-    (void)argument;
     must_be(sleep(100) > 50);
     must_be(pause() == -1 && errno == EINTR);
     must_be(nanosleep(&long_time, NULL) == -1 && errno == EINTR);
+    must_be(sem_post(has_woken) == 0);
     return NULL;
 }
 
 static void interrupted(void)
 {
+    sem_t has_woken;
     pthread_t id;
     installed(SIGALRM, on_signal, 0);
-    must(pthread_create(&id, NULL, sleeping, NULL));
-    for (int round = 0; round < 3; round++) {
-        usleep(60000);
+    must_be(sem_init(&has_woken, 0, 0) == 0);
+    must(pthread_create(&id, NULL, sleeping, &has_woken));
+    // On a busy machine a signal may come between two waits, so three may not be enough.
+    for (usleep(60000); sem_trywait(&has_woken) != 0; usleep(60000))
         must(pthread_kill(id, SIGALRM));
-    }
     must(pthread_join(id, NULL));
+    must_be(fired >= 3);
+    fired = 3;
 }
 
 // The thread blocks the signal but for the time of the calls that bring their own mask: nothing is blocked then, or all but
