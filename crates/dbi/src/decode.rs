@@ -5,6 +5,7 @@
 //! longer stretch. A block has a single entry: a branch into its middle starts a new block.
 
 use crate::error::{Error, Refusal};
+use crate::far_branch;
 use crate::relocate::before_rex;
 use iced_x86::{
     Code, Decoder, DecoderOptions, FlowControl, Instruction, InstructionInfoFactory, Mnemonic, OpAccess, OpKind,
@@ -40,6 +41,8 @@ pub enum Flow {
     IndirectCall,
     /// To the address popped from the stack. The value is the number of further bytes to pop.
     Return(u16),
+    /// To an address and a code segment in memory: `iret`, and far jumps, calls and returns.
+    Far,
     /// Into the kernel, or to a trap: `syscall`, `int`, `ud2`.
     Trap,
 }
@@ -241,7 +244,10 @@ pub(crate) fn is_locked(instruction: &Instruction) -> bool {
 
 /// Whether an instruction with this control flow ends a block.
 fn ends(flow: Flow) -> bool {
-    matches!(flow, Flow::Jump(_) | Flow::Call(_) | Flow::IndirectJump | Flow::IndirectCall | Flow::Return(_))
+    matches!(
+        flow,
+        Flow::Jump(_) | Flow::Call(_) | Flow::IndirectJump | Flow::IndirectCall | Flow::Return(_) | Flow::Far
+    )
 }
 
 /// Whether the block's last instruction can fall through.
@@ -257,6 +263,7 @@ pub(crate) fn flow(instruction: &Instruction) -> Result<Flow, Refusal> {
     let near = instruction.op_count() == 1 && instruction.op0_kind() == OpKind::NearBranch64;
     let target = if near { instruction.near_branch_target() } else { 0 };
     Ok(match instruction.flow_control() {
+        _ if far_branch::is_emulated(instruction) => Flow::Far,
         FlowControl::UnconditionalBranch => Flow::Jump(target),
         FlowControl::ConditionalBranch if instruction.is_jcc_short_or_near() => Flow::Conditional(target),
         FlowControl::ConditionalBranch => Flow::Counted(target),
@@ -298,7 +305,7 @@ fn refusal(instruction: &Instruction) -> Option<Refusal> {
     if instruction.is_invalid() {
         return Some(Refusal::Invalid);
     }
-    if !near || kernel || instruction.op_count() > 0 && far_operand {
+    if !near && !far_branch::is_emulated(instruction) || kernel || instruction.op_count() > 0 && far_operand {
         return Some(Refusal::Far);
     }
     if instruction.mnemonic() == Mnemonic::Xbegin {

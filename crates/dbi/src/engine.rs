@@ -362,6 +362,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
             ExitKind::Report(at) => self.report_check(area, in_block(at) - 1),
             ExitKind::Point(back) => self.reach_point(area, out.ip, in_block(back)),
             ExitKind::Event(back) => self.event(area, &out, in_block(back)),
+            ExitKind::Far(_) => self.far_branch(area, out.ip),
             ExitKind::SystemCall(back) => self.system_call(area, &out, in_block(back)),
             ExitKind::Block(_) | ExitKind::Native => self.arrive(area, out.target, Arrival::Exit(number), out.ticks),
         }

@@ -40,7 +40,7 @@ pub enum Error {
 pub enum Refusal {
     /// The bytes are not a valid instruction.
     Invalid,
-    /// The instruction changes the code segment, or returns from the kernel or an interrupt.
+    /// The instruction is a far branch that cannot be emulated, or returns from the kernel.
     Far,
     /// The instruction is a 16-bit branch.
     ShortOperand,

@@ -30,6 +30,7 @@ mod displacement;
 mod effective_address;
 mod engine;
 mod error;
+mod far_branch;
 mod host;
 mod inserter;
 mod layout;

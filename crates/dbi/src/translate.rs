@@ -81,6 +81,8 @@ pub(crate) enum ExitKind {
     Native,
     /// To the host, which may resume at this offset.
     Event(u32),
+    /// To the emulation of a far branch. The jump ends at this offset.
+    Far(u32),
     /// To a clean call, which resumes at this offset.
     CleanCall(u32),
     /// To the system call handler, which may resume at this offset, where the copy of the instruction is.
@@ -238,6 +240,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
             let jump_end = match exit.kind {
                 ExitKind::Block(at) => at + 4,
                 ExitKind::Event(at)
+                | ExitKind::Far(at)
                 | ExitKind::CleanCall(at)
                 | ExitKind::SystemCall(at)
                 | ExitKind::Stop(at)

@@ -37,7 +37,7 @@ fn a_block_continues_past_conditional_branches_and_traps() {
 
 #[test]
 fn jumps_calls_and_returns_end_a_block() {
-    let cases: [(&[u8], Flow); 8] = [
+    let cases: [(&[u8], Flow); 12] = [
         (&[0xEB, 0], Flow::Jump(0x4002)),
         (&[0xE9, 0, 0, 0, 0], Flow::Jump(0x4005)),
         (&[0xE8, 1, 0, 0, 0], Flow::Call(0x4006)),
@@ -46,6 +46,10 @@ fn jumps_calls_and_returns_end_a_block() {
         (&[0x3E, 0xFF, 0xE2], Flow::IndirectJump),
         (&[0xFF, 0x54, 0x24, 8], Flow::IndirectCall),
         (&[0xF3, 0xC3], Flow::Return(0)),
+        (&[0xCB], Flow::Far),
+        (&[0x48, 0xCF], Flow::Far),
+        (&[0xFF, 0x28], Flow::Far),
+        (&[0xFF, 0x18], Flow::Far),
     ];
     for (bytes, expected) in cases {
         let followed = [bytes, &[0x90, 0x90]].concat();
@@ -55,12 +59,9 @@ fn jumps_calls_and_returns_end_a_block() {
 
 #[test]
 fn untranslatable_instructions_are_refused_with_a_reason() {
-    let cases: [(&[u8], Refusal); 14] = [
+    let cases: [(&[u8], Refusal); 11] = [
         (&[0x06], Refusal::Invalid),
-        (&[0xCB], Refusal::Far),
-        (&[0x48, 0xCF], Refusal::Far),
-        (&[0xFF, 0x28], Refusal::Far),
-        (&[0xFF, 0x18], Refusal::Far),
+        (&[0x64, 0xFF, 0x28], Refusal::Far),
         (&[0x0F, 0x07], Refusal::Far),
         (&[0x66, 0xC3], Refusal::ShortOperand),
         (&[0x66, 0xE8, 0, 0, 0, 0], Refusal::ShortOperand),

@@ -65,6 +65,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
                 self.push(next);
                 self.look_up();
             }
+            Flow::Far => self.call_out(ExitKind::Far, ip, next),
             Flow::Return(drop) => {
                 stubs::pop_return_address(&mut self.w, drop);
                 self.look_up();

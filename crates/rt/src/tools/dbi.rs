@@ -14,7 +14,7 @@ pub(crate) mod watch_tool;
 
 use crate::state::control::{self, Mode};
 use crate::state::parent_link::SessionVariables;
-use crate::state::{allocator, log};
+use crate::state::{allocator, log, thread};
 use crate::stream::unsupported;
 use core::ops::Range;
 use core::ptr::NonNull;
@@ -96,17 +96,33 @@ impl Host for Process {
         if matches!(why, Error::NotExecutable { .. }) {
             return;
         }
+        let is_first = LOST.fetch_add(1, Ordering::Relaxed) == 0;
         if control::process_mode() == Mode::Record && self.scheduler().is_some() {
-            unsupported::refuse("code that the serial level cannot translate", ip as usize);
+            end_recording(why);
             // At the syscall level the thread's next system call brings it back.
             if self.kernel().is_none() {
                 crate::upcalls::leave_scheduler();
             }
-        }
-        if LOST.fetch_add(1, Ordering::Relaxed) == 0 {
+        } else if is_first {
             log::line(format_args!("{why}: code at {ip:#x} runs natively"));
         }
     }
+}
+
+/// Ends the recording at code that cannot be translated.
+fn end_recording(why: Error) {
+    if control::mode() != Mode::Record || thread::current_if_known().is_none() {
+        return unsupported::on_foreign_thread(0);
+    }
+    if !unsupported::has_ended() {
+        // The syscall level has the same translator, and its programs may have no other level.
+        let advice = if Process.kernel().is_none() { "; try --level sync" } else { "" };
+        log::line(format_args!(
+            "recording of process {} ends here: {why}; the program goes on{advice}",
+            control::pid()
+        ));
+    }
+    unsupported::cut_here();
 }
 
 /// Returns how often code ran natively, and how often a thread was found to have left the translator.

@@ -15,7 +15,7 @@ use relive_sys::linux::signal::Info;
 
 const TRAP_FLAG: u64 = Context::TRAP_FLAG;
 /// The other flags that `popf` changes.
-const WRITABLE: u64 = 0x24_4CD5;
+pub(crate) const WRITABLE: u64 = 0x24_4CD5;
 const PUSHF: u8 = 0x9C;
 const POPF: u8 = 0x9D;
 
