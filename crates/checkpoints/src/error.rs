@@ -14,7 +14,8 @@ pub enum EngineError {
     NeverStarts(u32),
     /// A pass did not reach a moment that an earlier one had.
     #[error(
-        "go back in the replay: it ran differently this time; only a recording at the serial level repeats data races"
+        "go back in the replay: it ran differently this time; in a parallel recording a data race can cause that, \
+         and otherwise please report it"
     )]
     Unrepeatable,
     /// The pass for a race has ended, or was interrupted, before an access of the race.

@@ -48,10 +48,16 @@ pub(crate) fn rights() -> Option<u32> {
 /// Runs `work` with access to the memory of all keys.
 pub(crate) fn with_all_rights<R>(work: impl FnOnce() -> R) -> R {
     let Some(before) = rights() else { return work() };
-    // SAFETY: the instruction exists, and both values allow the runtime's own memory.
-    let set = |rights: u32| unsafe { asm!("wrpkru", in("eax") rights, in("ecx") 0, in("edx") 0, options(nostack)) };
-    set(0);
+    set_rights(0);
     let result = work();
-    set(before);
+    set_rights(before);
     result
+}
+
+/// Gives the calling thread all rights, for 0, or those that [`rights`] has returned.
+pub(crate) fn set_rights(rights: u32) {
+    if allocated() != 0 {
+        // SAFETY: the kernel has given out a key, so the instruction exists. Too few rights can only cause a fault.
+        unsafe { asm!("wrpkru", in("eax") rights, in("ecx") 0, in("edx") 0, options(nostack)) };
+    }
 }

@@ -1,6 +1,6 @@
 //! Reverse execution.
 
-use super::{HUNT, PARALLEL, SERIAL, connect, debug, expect, recorded};
+use super::{HUNT, PARALLEL, SERIAL, SYSCALL, connect, debug, expect, recorded};
 use relive_testing::repetitions;
 use relive_testing::sandbox::Sandbox;
 
@@ -108,5 +108,19 @@ fn a_racy_program_has_the_same_states_in_both_directions() {
         expected.pop();
         expected.reverse();
         assert_eq!(states(&back), expected, "at level {level}");
+    }
+}
+
+#[test(full)]
+fn each_thread_of_a_checkpoint_keeps_its_rights_to_protection_keys() {
+    for recorder in [SERIAL, SYSCALL] {
+        let sandbox = recorded("debugger/key_rights.c", recorder);
+        if sandbox.shell("./program").status != Some(0) {
+            relive_testing::runner::skip("needs protection keys");
+        }
+        // After a change to the process, the server goes on from a checkpoint.
+        let commands = ["break midway", "break finished", "run", "print rights = 7", "continue", "print rights"];
+        let [.., rights] = debug(&sandbox, commands);
+        expect(&rights, &["$2 = 2\n"]);
     }
 }

@@ -10,7 +10,7 @@ use super::super::queue::{self, Queue};
 use super::super::{driven, natively, replaying};
 use super::{libc_ids, link};
 use crate::state::thread::{self, Thread};
-use crate::state::{control, log};
+use crate::state::{control, log, protection_keys};
 use crate::tools::dbi;
 use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 use core::sync::atomic::{AtomicBool, AtomicU32};
@@ -103,9 +103,14 @@ fn takes_part(thread: Option<&Thread>) -> bool {
         return false;
     }
     let mask = syscall::block_signals();
+    let key_rights = protection_keys::rights();
     match copyable_state() {
         Some(state) if thread_copy::suspend(wait_for_fork, phase as usize) => {
             adopt_copy(thread, &state);
+            // The new kernel thread has inherited the runner's rights, which the translator does not save.
+            if let Some(rights) = key_rights {
+                protection_keys::set_rights(rights);
+            }
             SUSPENDED.fetch_sub(1, AcqRel);
             syscall::futex_wake(&SUSPENDED, 1);
             await_end_of(Some(LAST_PAUSE.load(Acquire)));
