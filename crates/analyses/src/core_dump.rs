@@ -1,11 +1,12 @@
 //! `relive core`: replays one process up to a moment, and writes it as a core file.
 
+mod copies;
 mod patches;
 
-use relive_checkpoints::EngineError;
 use relive_checkpoints::core_file::{self, Identity};
 use relive_checkpoints::inspector::Inspector;
 use relive_checkpoints::note::Note;
+use relive_checkpoints::{EngineError, auxv};
 use relive_findings::locate::Unwinder;
 use relive_host::launch::signals::BlockedSignals;
 use relive_session::replay::Replayer;
@@ -45,7 +46,7 @@ pub enum CoreError {
 pub struct Written {
     /// The moment.
     pub at: Moment,
-    /// The file from which the replay has mapped the program.
+    /// The file that a debugger is to take for the program.
     pub program: Option<std::path::PathBuf>,
     /// The number of threads.
     pub threads: usize,
@@ -90,9 +91,11 @@ pub fn write(replayer: Replayer, number: u32, at: Option<Moment>, file: &File) -
         return Err(CoreError::Interrupted(signal));
     }
     let at = divergence.take().map_or(reached, |headline| Err(CoreError::Diverged(headline)))?;
-    let halt = inspector.halt()?;
+    let mut halt = inspector.halt()?;
     let command = arguments.join(" ".as_ref()).to_string_lossy().into_owned();
-    let patches = patches::of(&halt, &Unwinder::new(crate::logical::code_of(&replayer, &halt.mappings)));
+    let unwinder = Unwinder::new(crate::logical::code_of(&replayer, &halt.mappings));
+    copies::substitute(&replayer, &mut halt.mappings);
+    let patches = patches::of(&halt, &unwinder);
     core_file::write(
         &halt,
         &Identity { command, ..crate::logical::identity(replayer.recording(), &halt) },
@@ -102,7 +105,7 @@ pub fn write(replayer: Replayer, number: u32, at: Option<Moment>, file: &File) -
     let sizes = halt.mappings.iter().filter(|it| it.is_readable()).map(|it| it.range.end - it.range.start);
     Ok(Written {
         at,
-        program: halt.program().map(Into::into),
+        program: auxv::entry_point(&halt.auxv).and_then(|entry| copies::file_at(&halt, entry)).map(Into::into),
         threads: halt.threads.len(),
         left_out: sizes.filter(|&size| size > core_file::MAPPING_BYTES_MAX).count(),
     })

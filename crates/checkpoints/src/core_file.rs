@@ -4,10 +4,13 @@
 //! process has not changed is only named.
 
 mod notes;
+mod vectors;
 
 use crate::halt::Halt;
 use relive_host::maps::Mapping;
-use std::fs::File;
+use relive_sys::linux::syscall::RUNTIME_AREA;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -17,10 +20,13 @@ const HEADER_BYTES: u64 = 64;
 const SEGMENT_HEADER_BYTES: u64 = 56;
 const PT_LOAD: u64 = 1;
 const PT_NOTE: u64 = 4;
+const PF_R: u64 = 4;
 /// The header has 16 bits for the number of segments, and its largest value has another meaning.
-const SEGMENTS_MAX: usize = 0xfffe;
+const SEGMENTS_MAX: u64 = 0xfffe;
 /// Reading the page table of a larger mapping takes too long. Only sanitizers have such mappings.
 pub const MAPPING_BYTES_MAX: u64 = 1 << 38;
+/// No mapping of a [`Halt`] lies here.
+pub const SPARE_ADDRESS: u64 = RUNTIME_AREA.start as u64;
 /// This many pages are looked up or copied at a time.
 const PAGES_AT_ONCE: u64 = 1 << 9;
 /// Bits of an entry of `/proc/PID/pagemap`.
@@ -38,7 +44,7 @@ pub struct Identity {
     pub pid: u32,
 }
 
-/// Memory that the file has in place of the process's.
+/// Memory that the file has in place of the process's. One at [`SPARE_ADDRESS`] gets a segment of its own.
 #[derive(Clone, Debug)]
 pub struct Patch {
     /// Its address.
@@ -77,13 +83,29 @@ fn own_pages(page_map: &File, range: &Range<u64>) -> io::Result<Vec<Range<u64>>>
     Ok(parts)
 }
 
+/// The starts of the mappings that have pages of the process's own.
+fn written_mappings(tid: u32) -> io::Result<BTreeSet<u64>> {
+    let mut written = BTreeSet::new();
+    let mut start = 0;
+    for line in fs::read(format!("/proc/{tid}/smaps"))?.split(|&byte| byte == b'\n') {
+        if let Some(mapping) = Mapping::parse(line) {
+            start = mapping.range.start;
+        } else if (line.starts_with(b"Anonymous:") || line.starts_with(b"Swap:")) && !line.ends_with(b" 0 kB") {
+            written.insert(start);
+        }
+    }
+    Ok(written)
+}
+
 impl<'a> Segment<'a> {
-    fn of(mapping: &'a Mapping, page_map: &File) -> io::Result<Self> {
+    fn of(mapping: &'a Mapping, page_map: &File, written: &BTreeSet<u64>) -> io::Result<Self> {
         let range = &mapping.range;
         let whole = range.end - range.start;
         let first =
             |bytes: u64| Self { mapping, bytes, parts: std::iter::once(range.start..range.start + bytes).collect() };
-        if whole > MAPPING_BYTES_MAX {
+        // Runtimes reserve far more addresses than they use.
+        let is_only_reserved = !mapping.is_readable() && !mapping.is_shared() && !written.contains(&range.start);
+        if whole > MAPPING_BYTES_MAX || is_only_reserved {
             return Ok(first(0));
         }
         if !mapping.is_file() {
@@ -135,13 +157,15 @@ pub fn write(halt: &Halt, identity: &Identity, patches: &[Patch], file: &File) -
     /// `\x7fELF`, 64 bits, little-endian, version 1; then `ET_CORE`, `EM_X86_64` and the version again.
     const START: [u64; 3] = [0x0001_0102_464c_457f, 0, 4 | 0x3e << 16 | 1 << 32];
     let page_map = File::open(format!("/proc/{}/pagemap", halt.tid))?;
-    let readable = halt.mappings.iter().filter(|mapping| mapping.is_readable());
-    let segments = readable.map(|mapping| Segment::of(mapping, &page_map)).collect::<io::Result<Vec<_>>>()?;
-    if segments.len() >= SEGMENTS_MAX {
+    let written = written_mappings(halt.tid)?;
+    let segments = halt.mappings.iter().map(|mapping| Segment::of(mapping, &page_map, &written));
+    let segments = segments.collect::<io::Result<Vec<_>>>()?;
+    let spare = patches.iter().find(|patch| patch.address == SPARE_ADDRESS);
+    let count = 1 + segments.len() as u64 + u64::from(spare.is_some());
+    if count > SEGMENTS_MAX {
         return Err(io::Error::other(format!("the process has more than {SEGMENTS_MAX} mappings")));
     }
     let notes = notes::of(halt, identity);
-    let count = segments.len() as u64 + 1;
     let notes_at = HEADER_BYTES + count * SEGMENT_HEADER_BYTES;
     let mut words = START.to_vec();
     words.extend([0, HEADER_BYTES, 0, HEADER_BYTES << 32 | SEGMENT_HEADER_BYTES << 48, count]);
@@ -166,6 +190,12 @@ pub fn write(halt: &Halt, identity: &Identity, patches: &[Patch], file: &File) -
             file.write_all_at(&patch.bytes, offset + (patch.address - range.start))?;
         }
         offset += segment.bytes;
+    }
+    if let Some(Patch { address, bytes }) = spare {
+        let size = (bytes.len() as u64).next_multiple_of(PAGE);
+        words.extend([PT_LOAD | PF_R << 32, offset, *address, 0, size, size, PAGE]);
+        file.write_all_at(bytes, offset)?;
+        offset += size;
     }
     let headers: Vec<u8> = words.into_iter().flat_map(u64::to_le_bytes).chain(notes).collect();
     file.write_all_at(&headers, 0)?;

@@ -19,6 +19,8 @@ pub struct Halt {
     pub threads: Vec<Thread>,
     /// The signal that is about to end it, or 0.
     pub signal: u32,
+    /// The address of that signal's `siginfo_t`.
+    pub(crate) siginfo: u64,
     /// The kernel's id of the running thread.
     pub(crate) tid: u32,
     /// Its auxiliary vector.

@@ -322,6 +322,7 @@ impl<'a> Inspector<'a> {
             mappings,
             threads,
             signal,
+            siginfo: link.siginfo.load(Relaxed),
             tid,
             runtime: start..end,
         })

@@ -3,6 +3,8 @@
 use crate::auxv::{AT_PHDR, value_of};
 use crate::memory::Memory;
 
+/// The offset of the pointer to the file's name in a `struct link_map`.
+pub const NAME: u64 = 8;
 /// The offset of the two links in a `struct link_map`.
 pub const NEXT_AND_PREVIOUS: u64 = 24;
 const AT_PHNUM: u64 = 5;

@@ -1,12 +1,15 @@
-//! The changes to a core file's memory that take relive out of its stacks and of its list of libraries.
+//! The changes to a core file's memory that take relive out of its stacks and of its list of libraries, and
+//! that point this list at the recorded builds.
 
-use relive_checkpoints::core_file::Patch;
+use super::copies;
+use relive_checkpoints::core_file::{Patch, SPARE_ADDRESS};
 use relive_checkpoints::halt::Halt;
 use relive_checkpoints::link_map;
 use relive_checkpoints::threads::{PRESERVED, Thread};
 use relive_findings::locate::{CallerFrame, Unwinder};
 use relive_findings::raw::StackSnapshot;
 
+const PATH_MAX: usize = 4096;
 const STACK_WORDS: usize = 1 << 15;
 /// A thread begins with this many frames of libc, `clone` and `start_thread`.
 const STARTING_FRAMES: usize = 2;
@@ -44,8 +47,26 @@ fn without_libraries(halt: &Halt, keeps_runtime: bool) -> Vec<Patch> {
     kept.iter().enumerate().map(links).collect()
 }
 
-pub(super) fn of(halt: &Halt, unwinder: &Unwinder) -> Vec<Patch> {
+/// Debuggers open the libraries by their names in the list, so each gets the name of the file that is really mapped.
+fn library_names(halt: &Halt) -> Vec<Patch> {
     let mut patches = Vec::new();
+    let mut names = Vec::new();
+    for entry in link_map::entries(&halt.memory, &halt.auxv).iter().skip(1) {
+        let Some(path) = copies::file_at(halt, entry.dynamic) else { continue };
+        let name = SPARE_ADDRESS + names.len() as u64;
+        patches.push(Patch { address: entry.address + link_map::NAME, bytes: name.to_le_bytes().to_vec() });
+        names.extend(path.as_os_str().as_encoded_bytes());
+        // The pointers then do not depend on where the trace is.
+        names.resize((names.len() + 1).next_multiple_of(PATH_MAX), 0);
+    }
+    if !names.is_empty() {
+        patches.push(Patch { address: SPARE_ADDRESS, bytes: names });
+    }
+    patches
+}
+
+pub(super) fn of(halt: &Halt, unwinder: &Unwinder) -> Vec<Patch> {
+    let mut patches = library_names(halt);
     let mut has_own_frames = false;
     for thread in &halt.threads {
         let mut frames = callers(halt, unwinder, thread);

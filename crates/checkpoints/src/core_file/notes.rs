@@ -1,6 +1,7 @@
-//! The notes of a core file: the structs of `<sys/procfs.h>`, the auxiliary vector and the list of mapped files.
+//! The notes of a core file: the structs of `<sys/procfs.h>`, the signal, the vector registers, the
+//! auxiliary vector and the list of mapped files.
 
-use super::{Identity, PAGE};
+use super::{Identity, PAGE, vectors};
 use crate::halt::Halt;
 use crate::threads::{RIP, Thread};
 
@@ -8,6 +9,8 @@ const NT_PRSTATUS: u32 = 1;
 const NT_FPREGSET: u32 = 2;
 const NT_PRPSINFO: u32 = 3;
 const NT_AUXV: u32 = 6;
+const NT_X86_XSTATE: u32 = 0x202;
+const NT_SIGINFO: u32 = 0x5349_4749;
 const NT_FILE: u32 = 0x4649_4c45;
 
 fn put(bytes: &mut [u8], offset: usize, part: &[u8]) {
@@ -32,6 +35,7 @@ fn status(thread: &Thread, id: u32, signal: u32) -> Vec<u8> {
     put(&mut bytes, 12, &signal.to_le_bytes());
     put(&mut bytes, 32, &id.to_le_bytes());
     put(&mut bytes, 112, &of_words(GENERAL.map(|number| context[number]).into_iter().chain(others)));
+    put(&mut bytes, 328, &[u8::from(thread.vectors != 0)]);
     bytes
 }
 
@@ -57,28 +61,35 @@ fn files(halt: &Halt) -> Vec<u8> {
     bytes
 }
 
+/// The `siginfo_t` of the signal that ends the process.
+fn signal(halt: &Halt) -> Option<Vec<u8>> {
+    if halt.signal == 0 {
+        return None;
+    }
+    halt.memory.words::<16>(halt.siginfo).map(of_words)
+}
+
 pub(super) fn of(halt: &Halt, identity: &Identity) -> Vec<u8> {
     let mut all = Vec::new();
     let mut add = |kind: u32, contents: Vec<u8>| {
-        all.extend([5, contents.len() as u32, kind].into_iter().flat_map(u32::to_le_bytes));
-        all.extend(b"CORE\0\0\0\0".iter().chain(&contents));
+        let (name, length) = if kind == NT_X86_XSTATE { (b"LINUX\0\0\0", 6) } else { (b"CORE\0\0\0\0", 5) };
+        all.extend([length, contents.len() as u32, kind].into_iter().flat_map(u32::to_le_bytes));
+        all.extend(name.iter().chain(&contents));
         all.resize(all.len().next_multiple_of(4), 0);
     };
     add(NT_PRPSINFO, process(identity));
     add(NT_AUXV, of_words(halt.auxv.iter().flatten().copied()));
     add(NT_FILE, files(halt));
+    // A note belongs to the thread before it, and the first thread has the signal.
+    let mut signal = signal(halt);
     for (thread, &id) in halt.threads.iter().zip(&identity.thread_ids) {
         add(NT_PRSTATUS, status(thread, id, halt.signal));
-        // An `xsave` image begins with the layout of `fxsave`, and then says which of its parts are not all zeroes.
-        let mut image = vec![0; 513];
-        if thread.vectors != 0 && halt.memory.read(thread.vectors, &mut image) == image.len() {
-            let in_use = image.pop().unwrap_or(0);
-            for (bit, part) in [(1, 32..160), (2, 160..416)] {
-                if in_use & bit == 0 {
-                    image[part].fill(0);
-                }
-            }
-            add(NT_FPREGSET, image);
+        if let Some(info) = signal.take() {
+            add(NT_SIGINFO, info);
+        }
+        if let Some(image) = vectors::image(&halt.memory, thread.vectors) {
+            add(NT_FPREGSET, image[..vectors::LEGACY_BYTES].to_vec());
+            add(NT_X86_XSTATE, image);
         }
     }
     all

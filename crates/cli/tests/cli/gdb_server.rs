@@ -4,6 +4,7 @@ mod backwards;
 mod calls;
 mod children;
 mod clients;
+mod core_files;
 mod forwards;
 mod other_debuggers;
 mod printed;

@@ -4,6 +4,7 @@
 
 use object::read::elf::ElfFile64;
 use object::{Endianness, Object, ObjectSegment};
+use relive_checkpoints::core_file::SPARE_ADDRESS;
 use relive_testing::harness::check::Mode;
 use relive_testing::harness::registry::{self, Guest, Promise};
 use relive_testing::rng::Rng;
@@ -87,9 +88,9 @@ fn final_memory(site: &Site, trace: &str) -> BTreeMap<u64, Vec<u8>> {
     site.run(&format!("rm -f core; relive core --process {} {trace}", last["number"])).expect_code(0);
     let core = std::fs::read(site.path("core")).unwrap();
     let mut pages = BTreeMap::new();
-    for segment in
-        ElfFile64::<Endianness>::parse(&*core).unwrap().segments().filter(|it| !RUNTIME.contains(&it.address()))
-    {
+    // The spare segment has paths into the trace.
+    let is_of_program = |address| !RUNTIME.contains(&address) && address != SPARE_ADDRESS;
+    for segment in ElfFile64::<Endianness>::parse(&*core).unwrap().segments().filter(|it| is_of_program(it.address())) {
         let all = (segment.address()..).step_by(PAGE_BYTES).zip(segment.data().unwrap().chunks(PAGE_BYTES));
         pages.extend(all.filter(|(_, page)| **page != [0; PAGE_BYTES]).map(|(address, page)| (address, page.to_vec())));
     }
