@@ -32,7 +32,7 @@ use relive_rt::state::{control, opaque};
 use relive_rt::{Mode, mode};
 use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
-use relive_sys::interpose::trampoline::Frame;
+use relive_sys::interpose::trampoline::{Frame, INTERRUPTED_FRAMES};
 use relive_sys::linux::constants;
 use relive_sys::linux::signal::{Context, Info, Interrupted, SI_TKILL, is_own_code};
 use relive_sys::linux::syscall;
@@ -67,7 +67,7 @@ static HAS_HANDLERS: AtomicBool = AtomicBool::new(false);
 /// Slots of [`Frame::scratch`] in a handler's frame: the interrupted code's list of registered frames; the flag bits
 /// below (on entry, whether the thread was on the runtime stack); and two values from the assembly, the top of the
 /// runtime stack and the stack pointer at which the thread left the program's stack.
-const FRAMES: usize = 0;
+const FRAMES: usize = INTERRUPTED_FRAMES;
 const HANDLER_FLAGS: usize = 1;
 const RUNTIME_STACK_TOP: usize = 2;
 const PROGRAM_STACK_POINTER: usize = 3;
@@ -119,6 +119,16 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
             syscall::tgkill(syscall::getpid(), syscall::gettid(), number as u32);
             return 0;
         }
+        let flags = disposition.flags.load(Ordering::Relaxed);
+        let is_programs_fault = is_fault(info) && (*frame).scratch[PROGRAM_STACK_POINTER] == 0;
+        if is_programs_fault
+            && flags & SA_ONSTACK != 0
+            && altstack::repeats_fault(info, &mut *(context as *mut Context))
+        {
+            Frame::leave_handler();
+            (*frame).scratch[FRAMES] = tls::get::<{ tls::FRAMES }>();
+            return 0;
+        }
         let visibility = change_visibility(is_mpi_library, info);
         if decide(info, &mut *(context as *mut Context), visibility & SUSPENDED != 0) == Arrival::Return {
             restore_visibility(visibility);
@@ -134,7 +144,6 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
         // The handler may allocate, wait for a thread that does, or never return.
         let was_in_allocator = if malloc::leave() { WAS_IN_ALLOCATOR } else { 0 };
         Action::StartsHandler(number as u32).report();
-        let flags = disposition.flags.load(Ordering::Relaxed);
         if let Some(thread) = thread::current_if_known() {
             thread.signals.restarts.set(flags & SA_RESTART != 0);
         }
@@ -143,22 +152,33 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
             install::reset(number as i32);
         }
         (*frame).scratch[HANDLER_FLAGS] = suspend_passthrough() | visibility | was_in_allocator;
-        if flags & SA_ONSTACK != 0 {
-            let is_first = altstack::handler_starts(&*(context as *const Context), frame.addr());
-            (*frame).scratch[HANDLER_FLAGS] |= ON_STACK | if is_first { FIRST_ON_ALTSTACK } else { 0 };
-            // Frames are nested by address, and addresses on different stacks cannot be compared.
-            tls::set::<{ tls::FRAMES }>(0);
-        }
+        register(&mut *frame, &*(context as *const Context), flags & SA_ONSTACK != 0, is_programs_fault);
         if was_on_runtime_stack {
             context::synthesise(frame, (*frame).scratch[PROGRAM_STACK_POINTER]);
         }
         runtime_stack::ensure_headroom();
-        (*frame).watch(nothing);
         disposition.handler.load(Ordering::Acquire)
     }
 }
 
-unsafe extern "C" fn nothing(_frame: *mut Frame) {}
+/// Adds the frame of a handler that is about to run to the thread's list.
+fn register(frame: &mut Frame, context: &Context, wants_altstack: bool, is_programs_fault: bool) {
+    let address = core::ptr::from_mut(frame).addr();
+    if wants_altstack {
+        let is_first = altstack::handler_starts(context, address);
+        frame.scratch[HANDLER_FLAGS] |= ON_STACK | if is_first { FIRST_ON_ALTSTACK } else { 0 };
+        // Frames are nested by address, so a stack above the interrupted one needs a list of its own.
+        if address >= frame.scratch[FRAMES] || !altstack::follows_abandoned_handlers() {
+            tls::set::<{ tls::FRAMES }>(0);
+        }
+    }
+    frame.watch_handler();
+    let [.., altstack_bytes] = context.altstack();
+    if is_programs_fault && (!wants_altstack || altstack_bytes == 0) {
+        // Runtimes leave such a handler by loading a context, and then overwrite its frame. It has nothing to undo.
+        tls::set::<{ tls::FRAMES }>(frame.scratch[FRAMES]);
+    }
+}
 
 /// Makes a handler of the MPI library run opaque and a handler of the program run recorded, whatever the signal
 /// interrupted. A fault inside the library stays opaque, because replay would not repeat it. Returns the bits for
@@ -233,7 +253,7 @@ pub(crate) fn leave_frames(target: usize) {
     while !top.is_null() {
         // SAFETY: this is a registered frame of this thread, on one of its stacks.
         let frame = unsafe { &*top };
-        let handler = frame.unwound.is_some_and(|f| core::ptr::fn_addr_eq(f, nothing as unsafe extern "C" fn(_)));
+        let handler = frame.is_of_handler();
         if handler && frame.scratch[HANDLER_FLAGS] & ON_STACK != 0 {
             let is_first = frame.scratch[HANDLER_FLAGS] & FIRST_ON_ALTSTACK != 0;
             if if is_first { altstack::is_on_active_stack(target) } else { (here..=top.addr()).contains(&target) } {

@@ -14,8 +14,11 @@
 //! The personality routine finds the frame in a per-thread list, because the context that it gets is private to
 //! whichever unwinder the program uses.
 
+mod unwinding;
+
 use super::runtime_stack;
 use crate::abi::tls;
+pub use unwinding::{FORCED, INTERRUPTED_FRAMES, personality, signal_personality};
 
 /// The stack frame of a trampoline, shared between `before`, the assembly and `after`.
 #[derive(Debug)]
@@ -84,39 +87,6 @@ pub fn caller() -> usize {
     if near { unsafe { (*top).pc } } else { 0 }
 }
 
-/// `_UA_FORCE_UNWIND`: set for cancellation and `pthread_exit`, clear for an exception.
-pub const FORCED: usize = 8;
-
-/// The personality routine of every trampoline (Itanium C++ ABI, section 1.6).
-///
-/// # Safety
-/// For the unwinder only, on a thread whose innermost watched frame is the one being removed.
-pub unsafe extern "C" fn personality(
-    _version: i32,
-    actions: i32,
-    _class: u64,
-    _exception: usize,
-    _context: usize,
-) -> i32 {
-    const CLEANUP_PHASE: i32 = 2;
-    const CONTINUE_UNWIND: i32 = 8;
-    let frame = tls::get::<{ tls::FRAMES }>() as *mut Frame;
-    if actions & CLEANUP_PHASE != 0 && !frame.is_null() {
-        // SAFETY: frames are unwound innermost first, and this one is still on the stack.
-        let unwound = unsafe {
-            let unwound = (*frame).unwound;
-            (*frame).unwatch();
-            (*frame).result = actions as usize;
-            unwound
-        };
-        if let Some(unwound) = unwound {
-            // SAFETY: the interceptor set the callback for exactly this frame.
-            unsafe { unwound(frame) };
-        }
-    }
-    CONTINUE_UNWIND
-}
-
 /// Defines an exported interceptor that runs `before`, perhaps the real function, then `after`.
 ///
 /// Both are `unsafe extern "C" fn(*mut Frame) -> usize` and run on the runtime stack ([`runtime_stack`]). `before`
@@ -147,7 +117,7 @@ macro_rules! trampoline {
         #[unsafe(naked)]
         unsafe extern "C-unwind" fn $name() {
             // Marked as a signal frame, because gdb lets no other frame lie below its callee's.
-            $crate::trampoline!(@body ".cfi_startproc\n.cfi_signal_frame", $before, $after,
+            $crate::trampoline!(@body ".cfi_startproc\n.cfi_signal_frame", signal_personality, $before, $after,
                 // The stack pointer shows whether the thread was on the runtime stack; on a `sigaltstack` the
                 // interrupted one does. While `OUTER` is 0 the thread has not left the program's stack. The frame
                 // pointer leads to the kernel's frame, but must itself point into the program's stack, because the
@@ -237,10 +207,11 @@ macro_rules! trampoline {
         }
     };
     (@usual $call:literal, $before:path, $after:path) => {
-        $crate::trampoline!(@body ".cfi_startproc", $before, $after, "sub rsp, 112", "mov rax, [rbp + 8]", $call,
-            $crate::cleared_frame!(""))
+        $crate::trampoline!(@body ".cfi_startproc", personality, $before, $after, "sub rsp, 112", "mov rax, [rbp + 8]",
+            $call, $crate::cleared_frame!(""))
     };
-    (@body $start:literal, $before:path, $after:path, $room:literal, $place:literal, $call:literal, $end:expr) => {
+    (@body $start:literal, $personality:ident, $before:path, $after:path, $room:literal, $place:literal,
+        $call:literal, $end:expr) => {
             core::arch::naked_asm!(
                 $start,
                 ".cfi_personality 0x1b, {personality}",
@@ -285,7 +256,7 @@ macro_rules! trampoline {
                 ".cfi_endproc",
                 before = sym $before,
                 after = sym $after,
-                personality = sym $crate::interpose::trampoline::personality,
+                personality = sym $crate::interpose::trampoline::$personality,
                 through = sym $crate::interpose::runtime_stack::through,
                 top = const $crate::abi::tls::TOP,
                 outer = const $crate::abi::tls::OUTER,

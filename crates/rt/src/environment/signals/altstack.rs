@@ -10,11 +10,12 @@
 //! to the program's stack, which at that time is the alternate stack ([`relive_sys::trampoline!`] with
 //! `signal`).
 
-use crate::state::{checked_memory, thread};
+use crate::state::{checked_memory, control, thread};
 use relive_patch::syscalls::program_call;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::constants::neg_errno::{EFAULT, EPERM};
-use relive_sys::linux::signal::Context;
+use relive_sys::linux::constants::{SIGSYS, SIGTRAP};
+use relive_sys::linux::signal::{Context, Info};
 use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::SIGALTSTACK;
 
@@ -49,6 +50,27 @@ pub fn handler_jumped_out() {
     if let Some(stack) = thread::current_if_known().and_then(|thread| thread.altstack.take()) {
         set(stack);
     }
+}
+
+/// Whether the trace's runtime expects that a handler leaves the alternate stack without a return or a `longjmp`.
+pub fn follows_abandoned_handlers() -> bool {
+    const ABANDONED_HANDLERS_SINCE: u32 = 19;
+    control::format_is_at_least(ABANDONED_HANDLERS_SINCE)
+}
+
+/// Called for a fault of the program whose handler wants the alternate stack. If an earlier handler has left that stack
+/// unnoticed, it is still disabled. Then this returns `true`, and the handler must not run: `context` enables the stack,
+/// and the instruction faults again.
+pub fn repeats_fault(info: &Info, context: &mut Context) -> bool {
+    let Some(thread) = thread::current_if_known() else { return false };
+    let Some(stack) = thread.altstack.get() else { return false };
+    let has_completed = matches!(info.number as u32, SIGTRAP | SIGSYS);
+    if has_completed || contains(stack, context.stack_pointer()) || !follows_abandoned_handlers() {
+        return false;
+    }
+    thread.altstack.set(None);
+    context.set_altstack(stack);
+    true
 }
 
 /// Whether a handler is running on the alternate stack and `pointer` lies in that stack.
