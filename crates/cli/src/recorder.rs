@@ -4,6 +4,7 @@ pub(crate) mod args;
 mod chaos;
 mod flight;
 mod learn;
+mod stackless;
 
 use crate::exit::{ExitWith, NOT_EXECUTABLE, with_exit_code};
 use crate::{embedded, message, missing, mpi, output};
@@ -57,6 +58,9 @@ fn record_and_report(
         message::say(
             "level syscall for what is static, musl or Go, or goes below pthreads; `relive ps` lists the processes",
         );
+    }
+    if !options.order_only && !options.quiet {
+        stackless::report(&recorded, &folder);
     }
     report(&recorded, &folder, options.quiet);
     if options.keep_last.is_some() && !options.quiet {

@@ -1,6 +1,8 @@
 //! Recording must not change the program: a guest prints the same and ends the same way natively, recorded and
 //! replayed.
 
+mod unusual;
+
 use relive_testing::repetitions;
 use relive_testing::sandbox;
 use relive_testing::sandbox::Sandbox;

@@ -4,8 +4,11 @@
 //! in replay, and that context describes the runtime's code. The handler runs on the program's stack or the alternate
 //! one, as it would natively, and gets copies there: the unchanged `siginfo_t`, and a context that shows the thread at
 //! the program's call of the intercepted function. Changes that the handler makes to the signal mask take effect.
-//! Everything else is restored from the kernel's context.
+//! Everything else is restored from the kernel's context, so a recording warns if the handler changes a register.
 
+use core::sync::atomic::{AtomicBool, Ordering};
+use relive_rt::state::{control, log};
+use relive_rt::{Mode, mode};
 use relive_sys::abi::caller_frame::CallerRegisters;
 use relive_sys::interpose::trampoline::{Frame, SYNTHESISED_CONTEXT_BYTES};
 use relive_sys::linux::signal::{Context, Info};
@@ -52,6 +55,21 @@ pub(super) unsafe fn synthesise(frame: *mut Frame, left: usize) {
     }
 }
 
+/// Prints one line for the process if the handler of `signal` has changed the registers that it was `shown`.
+fn report_lost_changes(signal: i32, shown: &Context, returned: &Context) {
+    /// The general registers, the instruction pointer and the flags.
+    const REGISTERS: usize = 18;
+    static HAS_REPORTED: AtomicBool = AtomicBool::new(false);
+    let has_changed = (0..REGISTERS).any(|index| shown.register(index) != returned.register(index));
+    if has_changed && mode() == Mode::Record && !HAS_REPORTED.swap(true, Ordering::Relaxed) {
+        log::line(format_args!(
+            "process {}: its handler of signal {signal} changed the registers of an interrupted call, which has no \
+             effect unless it is recorded with --level syscall",
+            control::pid()
+        ));
+    }
+}
+
 /// Called after the handler has returned. Copies the signal mask back, and returns the context that the kernel
 /// restores.
 ///
@@ -65,6 +83,9 @@ pub(super) unsafe fn restore(frame: *mut Frame) -> *mut Context {
             return (*frame).args[2] as *mut Context;
         }
         let real = (*copies).real;
+        let left = (*frame).scratch[super::PROGRAM_STACK_POINTER];
+        let shown = (*real).of_caller(left, &CallerRegisters::at(left));
+        report_lost_changes((*copies).info.number, &shown, &(*copies).context);
         (*real).mask = (*copies).context.mask;
         copies.cast::<u8>().write_bytes(0, SYNTHESISED_CONTEXT_BYTES);
         real

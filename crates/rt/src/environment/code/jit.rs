@@ -89,21 +89,20 @@ pub(crate) fn after_failed_exec() {
     }
 }
 
-/// Hides the trap from the program: makes `PR_GET_TSC` report `PR_TSC_ENABLE`, and re-enables the trap after
-/// `PR_SET_TSC`.
+/// Hides the trap from the program: makes `PR_GET_TSC` report `PR_TSC_ENABLE`, and undoes `PR_SET_TSC`, which
+/// a replay makes even if the recording has refused it.
 ///
 /// # Safety
 /// The system call must just have been made with these arguments.
 pub(crate) unsafe fn hide_tsc_trap(number: usize, arguments: &[usize; 6], result: isize) {
-    if number != PRCTL || result != 0 || !tsc_trap::is_on() {
+    if number != PRCTL || result != 0 {
         return;
     }
     match arguments[0] {
         // SAFETY: the kernel has just written to this address.
         PR_GET_TSC => unsafe { (arguments[1] as *mut u32).write_unaligned(PR_TSC_ENABLE) },
-        PR_SET_TSC => {
-            tsc_trap::enable_trap();
-        }
+        PR_SET_TSC if tsc_trap::is_on() => _ = tsc_trap::enable_trap(),
+        PR_SET_TSC => tsc_trap::disable_trap(),
         _ => {}
     }
 }

@@ -10,8 +10,8 @@ use crate::state::{checked_memory, log};
 use crate::stream::writer;
 use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use relive_calls::{Denied, Errno, Memory};
-use relive_sys::linux::constants::CLONE_VM;
 use relive_sys::linux::constants::neg_errno::{EFAULT, EINVAL};
+use relive_sys::linux::constants::{CLONE_VM, PR_SET_TSC};
 use relive_sys::linux::syscall::number::{CLONE3, COPY_FILE_RANGE, PRCTL};
 use relive_trace::layout::KERNEL_RULES_SINCE;
 
@@ -57,6 +57,20 @@ pub(crate) fn refuse_transfer(thread: &Thread, number: usize) -> isize {
         report_once(number, "to standard output or error", "EINVAL");
     }
     EINVAL
+}
+
+/// The result of a call that would make `rdtsc` fault, or `None` for another call. The runtime has replaced the program's
+/// instructions, so the fault would come from the runtime. Unlike the other refusals, this one has a record.
+#[inline]
+pub(crate) fn refuse_tsc_trap(number: usize, arguments: &[usize; 6]) -> Option<isize> {
+    const PR_TSC_SIGSEGV: u32 = 2;
+    let is_trap =
+        number == PRCTL && arguments[0] as u32 as usize == PR_SET_TSC && arguments[1] as u32 == PR_TSC_SIGSEGV;
+    if !is_trap {
+        return None;
+    }
+    report_once(number, "with PR_TSC_SIGSEGV", "EINVAL");
+    Some(EINVAL)
 }
 
 /// Reports that `dup2` or `dup3` was kept from replacing a descriptor of the trace.

@@ -72,6 +72,7 @@ unsafe fn record_call(
             denied::report_reserved_descriptor(number);
         }
         let result = answered
+            .or_else(|| denied::refuse_tsc_trap(number, arguments))
             .or_else(|| locking::answer(number, arguments))
             .unwrap_or_else(|| proc_exe::fix_up(number, arguments, make_call(row, number, &given)));
         jit::hide_tsc_trap(number, arguments, result);
