@@ -4,7 +4,7 @@
 
 use relive_testing::mpi::Mpi;
 use relive_testing::runner::{Test, Tier};
-use relive_testing::site::Site;
+use relive_testing::site::{LIMIT, Site};
 use relive_testing::timed::Ended;
 use relive_testing::{REPOSITORY, needs};
 
@@ -31,6 +31,10 @@ const CASES: &[Case] = &[
     ("syscall_crash", 17, |release| with_inputs(release, "--level syscall ./layout input crash", 139)),
     ("syscall_tree", 17, |release| with_inputs(release, "--level syscall ./layout input children", 0)),
     ("static_and_go", 17, static_and_go),
+    ("keep_last", 18, keep_last),
+    ("trimmed", 18, trimmed),
+    ("delayed_stores", 18, delayed_stores),
+    ("declared_atomics", 18, declared_atomics),
     ("redacted", 14, |release| with_inputs(release, "--redact-env HOME ./layout input", 0)),
     ("solved", 17, solved),
     ("real_programs", 14, real_programs),
@@ -131,6 +135,79 @@ fn static_and_go(release: Release) {
     for program in ["fixed", "goroutines"] {
         let recorded = run_release(&site, &format!("record -o {program}.trace ./{program}")).expect_code(0);
         expect_replays(&site, &format!("{program}.trace"), &recorded);
+    }
+}
+
+/// Checks a trace `T` that begins at a snapshot, and its pack. Both must replay the same end of the run as in the release.
+fn expect_end_replays(site: &Site, recorded: &Ended) {
+    let end = run_release(site, "replay T").expect_code(recorded.code);
+    assert!(recorded.stdout.ends_with(&end.stdout) && end.stderr.contains("first snapshot"), "{}", end.stderr);
+    run_release(site, "pack T -o old.relive").expect_code(0);
+    for trace in ["T", "old.relive"] {
+        expect_replays(site, trace, &end);
+    }
+}
+
+/// Records a guest of `guests/long`, and lets it end once `is_enough` holds for its site and the size of its output.
+fn record_long(release: Release, guest: &str, flags: &str, is_enough: fn(&Site, usize) -> bool) -> (Site, Ended) {
+    let site = release.add_to(Site::new());
+    site.run(&format!("gcc -g -pthread -o p \"$RELEASE\"/guests/long/{guest}.c")).expect_code(0);
+    let mut recorder =
+        site.start(&format!("XDG_CACHE_HOME=$PWD/old-cache \"$RELEASE\"/relive record {flags} ./p late"));
+    assert!(recorder.wait_until(LIMIT, |recorder| is_enough(&site, recorder.stdout_so_far().len())));
+    site.write("stop", "");
+    (site, recorder.wait(LIMIT))
+}
+
+/// One guest has threads and crashes, and the other has processes that share memory.
+fn keep_last(release: Release) {
+    let has_lost_its_start = |site: &Site, _| {
+        let cuts = std::fs::read(site.path("T/ring/cuts.json")).unwrap_or_default();
+        serde_json::from_slice::<serde_json::Value>(&cuts).is_ok_and(|cuts| cuts[0]["time"].as_u64() > Some(0))
+    };
+    for (guest, status) in [("steps", 139), ("workers", 0)] {
+        let (site, recorded) = record_long(release, guest, "--keep-last 500ms -o T", has_lost_its_start);
+        expect_end_replays(&site, &recorded.expect_code(status));
+    }
+}
+
+fn trimmed(release: Release) {
+    let (site, recorded) = record_long(release, "steps", "--level syscall -o whole", |_, bytes| bytes > 2000);
+    run_release(&site, "trim --keep-last 500ms whole -o T").expect_code(0);
+    expect_end_replays(&site, &recorded);
+    for trace in ["whole", "T"] {
+        site.run(&format!("relive trim --keep-last 200ms {trace} -o {trace}.short")).expect_code(0);
+        let end = site.run(&format!("relive replay {trace}.short")).expect_code(139);
+        assert!(!end.stdout.is_empty() && recorded.stdout.ends_with(&end.stdout), "{trace}: {}", end.stderr);
+    }
+}
+
+/// The guest fails only if a store stays in the store buffer.
+fn delayed_stores(release: Release) {
+    needs::STATIC_LIBC.require();
+    for flags in ["", "-static"] {
+        let site = release.add_to(Site::new());
+        site.run(&format!("gcc -O2 -g -pthread {flags} -o p \"$RELEASE\"/guests/hunt/fences/dekker.c")).expect_code(0);
+        run_release(&site, "hunt --seed 1 -n 200 -o T ./p 2000").expect_code(66);
+        run_release(&site, "pack T -o old.relive").expect_code(0);
+        for trace in ["T", "T", "old.relive"] {
+            let replayed = site.run(&format!("relive replay {trace}")).expect_code(134);
+            assert!(replayed.stderr.contains("Assertion `total =="), "{trace}: {}", replayed.stderr);
+        }
+    }
+}
+
+/// The output depends on plain loads and stores that the release has ordered because their source declares them atomic.
+fn declared_atomics(release: Release) {
+    for flags in ["-O0", "-O2"] {
+        let site = release.add_to(Site::new());
+        site.run(&format!("gcc -g {flags} -pthread -D_GNU_SOURCE -o p \"$RELEASE\"/guests/atomic/declared.c"))
+            .expect_code(0);
+        let recorded = run_release(&site, "record --level atomics -o T ./p 4 20").expect_code(0);
+        run_release(&site, "pack T -o old.relive").expect_code(0);
+        for trace in ["T", "old.relive"] {
+            expect_replays(&site, trace, &recorded);
+        }
     }
 }
 
