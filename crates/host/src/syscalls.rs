@@ -76,6 +76,8 @@ pub(crate) struct Received {
     pub(crate) number: i32,
     /// Its `si_code`.
     pub(crate) code: i32,
+    /// The process that has sent it, or 0.
+    pub(crate) sender: u32,
 }
 
 /// Creates a non-blocking descriptor for the signals in `mask`, which has bit 0 for signal 1.
@@ -96,8 +98,14 @@ pub(crate) fn read_signal(source: impl AsFd) -> Option<Received> {
     const WORDS: usize = 32;
     let mut info = [[0; size_of::<i32>()]; WORDS];
     rustix::io::read(source, info.as_flattened_mut()).ok()?;
-    let [number, _errno, code, ..] = info.map(i32::from_ne_bytes);
-    Some(Received { number, code })
+    let [number, _errno, code, sender, ..] = info.map(i32::from_ne_bytes);
+    Some(Received { number, code, sender: sender.cast_unsigned() })
+}
+
+/// Sends a process any signal, also a real-time one, for which rustix has no safe type. Errors are ignored.
+pub fn kill(pid: u32, number: i32) {
+    // SAFETY: the call has no pointers.
+    let _ = unsafe { call(general::__NR_kill, [pid as usize, number as usize]) };
 }
 
 /// Where a thread is.

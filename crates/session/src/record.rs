@@ -222,7 +222,7 @@ fn record_as(
 ) -> Result<Recorded, RecordError> {
     let RecordOptions { program, runtime, folder, level, memory, .. } = *options;
     startup::check_machine(options)?;
-    let blocked = BlockedSignals::new().map_err(RecordError::Session)?;
+    let blocked = BlockedSignals::for_recording().map_err(RecordError::Session)?;
     let variables = startup::variables(options, member.is_some());
     let mut manifest = begin_manifest(options, member, variables.clone().unwrap_or_else(launch::own_environment))?;
     let declared = (level == Level::Atomics).then(|| Declared::of(runtime));

@@ -17,6 +17,18 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 /// The signals that terminate a program by default and that users commonly send.
 const BLOCKED: [Signal; 6] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
+/// The signals that a recorder leaves alone: those of job control, and those about its own children and files.
+const OWN: [Signal; 9] = [
+    Signal::KILL,
+    Signal::STOP,
+    Signal::TSTP,
+    Signal::TTIN,
+    Signal::TTOU,
+    Signal::CONT,
+    Signal::CHILD,
+    Signal::PIPE,
+    Signal::XFSZ,
+];
 /// The blocked signals whose only purpose is to terminate.
 const TERMINATING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 /// `SI_KERNEL`, the `si_code` of a signal from the terminal. The whole foreground process group gets it, including the
@@ -32,6 +44,7 @@ thread_local! {
 #[derive(Debug)]
 pub struct BlockedSignals {
     source: OwnedFd,
+    numbers: Vec<i32>,
     before: u64,
     /// [`ORIGINAL`] before this guard.
     outer: Option<u64>,
@@ -47,15 +60,29 @@ impl BlockedSignals {
     /// # Errors
     /// Any error from `signalfd`.
     pub fn new() -> io::Result<Self> {
+        Self::of(BLOCKED.map(Signal::as_raw).into())
+    }
+
+    /// Like [`Self::new`], with every signal that a service manager may send a server, or a program its process group.
+    ///
+    /// # Errors
+    /// Any error from `signalfd`.
+    pub fn for_recording() -> io::Result<Self> {
+        // libc reserves the two numbers in between.
+        Self::of((1..32).chain(34..=64).filter(|number| !OWN.map(Signal::as_raw).contains(number)).collect())
+    }
+
+    fn of(numbers: Vec<i32>) -> io::Result<Self> {
         // With `SIGXFSZ` blocked, growing a file past the limit is an error and does not kill the launcher. The signal
         // is read like the others, or it would be delivered when the mask is restored.
-        let wanted = BLOCKED.into_iter().chain([Signal::XFSZ]).fold(0, |all, signal| all | bit_of(signal.as_raw()));
+        let wanted = numbers.iter().fold(bit_of(Signal::XFSZ.as_raw()), |all, &number| all | bit_of(number));
         let source = signalfd(wanted)?;
         let before = set_signal_mask(mask() | wanted);
         let outer = ORIGINAL.get();
         ORIGINAL.set(outer.or(Some(before)));
         Ok(Self {
             source,
+            numbers,
             before,
             outer,
             last: Cell::new(None),
@@ -69,10 +96,9 @@ impl BlockedSignals {
     /// A signal that arrives meanwhile is raised again once it is blocked, because the program may already be running
     /// before `start` returns.
     pub fn with_original_state<T>(&self, start: impl FnOnce() -> T) -> T {
-        let numbers = BLOCKED.map(Signal::as_raw);
         // This also excludes other threads, whose guard could restore the default actions while the signals are unblocked.
         let limit = ProgramLimit::enter();
-        let caught = SpawnSignalGuard::begin(&numbers);
+        let caught = SpawnSignalGuard::begin(&self.numbers);
         let blocked = set_signal_mask(self.outer.unwrap_or(self.before));
         let result = start();
         set_signal_mask(blocked);
@@ -86,10 +112,11 @@ impl BlockedSignals {
         self.source.as_fd()
     }
 
-    /// Reads the pending signals, and returns those that the program has not received directly from the terminal.
+    /// Reads the pending signals, and returns those that the program has not received directly from the terminal, and
+    /// has not sent by itself.
     pub fn to_forward(&self) -> Vec<i32> {
         let mut numbers = Vec::new();
-        while let Some(Received { number, code }) = read_signal(&self.source) {
+        while let Some(Received { number, code, sender }) = read_signal(&self.source) {
             if number == Signal::XFSZ.as_raw() {
                 continue;
             }
@@ -97,7 +124,7 @@ impl BlockedSignals {
             if TERMINATING.map(Signal::as_raw).contains(&number) && self.ignored & bit_of(number) == 0 {
                 self.termination_signal.set(Some(number));
             }
-            if code != FROM_KERNEL {
+            if code != FROM_KERNEL && !is_descendant(sender) {
                 numbers.push(number);
             }
         }
@@ -110,10 +137,14 @@ impl BlockedSignals {
         self.termination_signal.get()
     }
 
+    /// Makes [`Self::termination_signal`] return only signals that are read from now on.
+    pub fn forget_termination_signal(&self) {
+        self.termination_signal.set(None);
+    }
+
     /// Reads the pending signals and returns the most recent signal from any sender.
     pub fn last(&self) -> Option<i32> {
-        let forwarded = self.to_forward();
-        debug_assert!(forwarded.len() <= BLOCKED.len(), "a standard signal is pending at most once");
+        self.to_forward();
         self.last.get()
     }
 }
@@ -136,6 +167,10 @@ pub fn name(number: i32) -> String {
         Some((_, name)) => format!("SIG{name}"),
         None => format!("signal {number}"),
     }
+}
+
+fn is_descendant(pid: u32) -> bool {
+    std::iter::successors(procfs::parent(pid), |&pid| procfs::parent(pid)).any(|pid| pid == std::process::id())
 }
 
 fn bit_of(number: i32) -> u64 {

@@ -98,7 +98,7 @@ impl SupervisedChild {
                 return self.reap().map(Woken::Ended);
             }
             if ready[1] {
-                blocked.to_forward().into_iter().for_each(|number| self.send(number));
+                blocked.to_forward().into_iter().for_each(|number| crate::syscalls::kill(self.pid(), number));
                 continue;
             }
             return Ok(if ready.get(2) == Some(&true) { Woken::Alarm } else { Woken::Tick });
@@ -141,12 +141,6 @@ impl SupervisedChild {
         // After an error the process is killed at once.
         let _ = poll(&mut source, Some(&timespec(grace)));
         self.kill();
-    }
-
-    fn send(&self, number: i32) {
-        if let Some(signal) = Signal::from_named_raw(number) {
-            let _ = rustix::process::kill_process(self.pid, signal);
-        }
     }
 
     fn reap(&self) -> io::Result<Outcome> {

@@ -333,6 +333,11 @@ pub(super) unsafe fn send(number: usize, arguments: &[usize; 6]) -> isize {
     let mut given = *arguments;
     // A pid of zero or less means a process group or all processes.
     if (arguments[0] as i32) <= 0 {
+        if number == KILL && has_died_here(arguments[1] as u32) {
+            given[0] = control::pid() as usize;
+            // SAFETY: the call has no pointers.
+            unsafe { pending::send(KILL, &given) };
+        }
         return 0;
     }
     if number != TKILL && number != PIDFD_SEND_SIGNAL {
@@ -351,6 +356,13 @@ pub(super) unsafe fn send(number: usize, arguments: &[usize; 6]) -> isize {
     }
     // SAFETY: guaranteed by the caller.
     unsafe { pending::send(number, &given) }
+}
+
+/// Whether the calling thread's recording ends here, and its process has died of `signal`, which some process sent.
+fn has_died_here(signal: u32) -> bool {
+    let fatal = control::plan().process(control::process()).fatal_signal();
+    fatal.is_some_and(|fatal| !fatal.is_crash() && fatal.signal == signal)
+        && thread::current_if_known().is_some_and(|thread| !replay::has_records_left(thread, false))
 }
 
 /// Whether this image ended by `exit` or `execve` in the recording, so that no signal's default action killed it. A

@@ -5,12 +5,13 @@ use super::{Cut, RecordOptions, closing};
 use crate::mpi::NestedJob;
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::{Outcome, SupervisedChild, Woken};
-use relive_host::procfs;
+use relive_host::{procfs, syscalls};
 use relive_service::Service;
 use relive_service::control_block::ControlBlock;
 use relive_service::limits::{self, Limit, Limits};
 use relive_trace::manifest::{Hang, Manifest};
 use rustix::process::Signal;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::Ordering::Acquire;
 use std::time::{Duration, Instant};
@@ -24,6 +25,8 @@ pub(super) struct Session<'a> {
     limits: Limits,
     /// Whether to wait for all processes.
     waits_for_all: bool,
+    /// Whether this is a flight recording, which stands in for a server until that ends.
+    is_flight: bool,
     /// The limit that ended the recording, if any.
     reached: Option<Limit>,
     pub(super) cut: Cut,
@@ -49,6 +52,7 @@ impl<'a> Session<'a> {
             folder,
             limits,
             waits_for_all: wait,
+            is_flight: options.flight.keep_last.is_some(),
             reached: None,
             cut: Cut::default(),
             hang_watch: options.chaos.map(|chaos| HangWatch::start(chaos, folder, manifest)),
@@ -71,7 +75,7 @@ impl<'a> Session<'a> {
             let poll = self.hang_watch.as_ref().map(|_| chaos::POLL_INTERVAL);
             let limit = match watched.wait(blocked, alarm, left(self, start).into_iter().chain(poll).min())? {
                 Woken::Ended(outcome) => {
-                    self.wait_for_others(blocked, start, on_limit);
+                    self.wait_for_others(blocked, outcome, start, on_limit);
                     self.end_at_job(watched);
                     // The program ended so soon after the size limit that the limit has not been reported yet.
                     if self.reached.is_none() && limits::is_reached(self.shared.control()) {
@@ -123,11 +127,21 @@ impl<'a> Session<'a> {
     }
 
     /// With `--wait`, waits until the other processes have ended, a limit is reached, or a signal asks for the end.
-    fn wait_for_others(&mut self, blocked: &BlockedSignals, start: Instant, report: &mut dyn FnMut(Limit)) {
+    fn wait_for_others(
+        &mut self,
+        blocked: &BlockedSignals,
+        first: Outcome,
+        start: Instant,
+        report: &mut dyn FnMut(Limit),
+    ) {
         const POLL: Duration = Duration::from_millis(20);
-        while self.waits_for_all && self.service.unwanted().is_none() && !limits::is_reached(self.shared.control()) {
-            if closing::survivors(self.shared).is_empty() || blocked.last().and(blocked.termination_signal()).is_some()
-            {
+        let has_ended_all = |signal| self.ends_wait(signal) || first == Outcome::Killed(signal);
+        if !self.waits_for_all || blocked.termination_signal().is_some_and(has_ended_all) {
+            return;
+        }
+        while self.service.unwanted().is_none() && !limits::is_reached(self.shared.control()) {
+            let survivors = closing::survivors(self.shared);
+            if survivors.is_empty() || !self.forward(blocked, &survivors) {
                 return;
             }
             if limits::time_left(&self.limits, start, None) == Some(Duration::ZERO) {
@@ -135,6 +149,30 @@ impl<'a> Session<'a> {
             }
             thread::sleep(POLL);
         }
+    }
+
+    /// Whether this termination signal is meant for the recorder. To a daemon `SIGHUP` means that it should reload.
+    fn ends_wait(&self, signal: i32) -> bool {
+        signal == Signal::INT.as_raw() || !self.is_flight && signal != Signal::HUP.as_raw()
+    }
+
+    /// Passes the pending signals on to the `survivors` whose parents have ended. Returns whether to go on waiting.
+    fn forward(&self, blocked: &BlockedSignals, survivors: &BTreeSet<u32>) -> bool {
+        blocked.forget_termination_signal();
+        let signals = blocked.to_forward();
+        // A signal from the terminal does not reach a daemon.
+        if blocked.termination_signal().is_some_and(|signal| self.ends_wait(signal) || !signals.contains(&signal)) {
+            return false;
+        }
+        for signal in signals {
+            let is_orphan = |pid: &u32| procfs::parent(*pid).is_some_and(|parent| !survivors.contains(&parent));
+            // The signal may make more orphans.
+            let orphans: Vec<u32> = survivors.iter().copied().filter(is_orphan).collect();
+            for pid in orphans {
+                syscalls::kill(pid, signal);
+            }
+        }
+        true
     }
 
     fn reach(&mut self, limit: Limit, report: &mut dyn FnMut(Limit)) {
