@@ -5,6 +5,7 @@ use relive_host::launch::signals;
 use relive_host::launch::supervise::Outcome;
 use relive_library_session::Tape;
 use relive_session::mpi::JobTrace;
+use relive_store::ring::Stale;
 use relive_trace::layout::stop;
 use relive_trace::library::Part;
 use relive_trace::manifest::{self, FileEntry, Hang, Manifest, State};
@@ -14,7 +15,7 @@ use std::os::unix::ffi::OsStrExt;
 
 /// How the recording ended, in a few words.
 pub(crate) fn status(manifest: &Manifest) -> String {
-    ended(manifest.state, manifest.outcome)
+    ended(manifest.state, manifest.dropped_outcome.or(manifest.outcome))
 }
 
 /// Like [`status`], for one part of a library-level trace.
@@ -49,9 +50,27 @@ pub(crate) fn end(end: End) -> String {
             stop::DESCRIPTORS => "stopped: descriptors".to_owned(),
             stop::NO_MEMORY => "stopped: no memory".to_owned(),
             stop::INTERNAL_ERROR => "stopped: internal error".to_owned(),
+            stop::STALLED => "stopped: launcher stalled".to_owned(),
             other => format!("stopped: reason {other}"),
         },
     }
+}
+
+/// Why a recording has stopped by itself.
+pub(crate) fn stop_reason(reason: u32) -> &'static str {
+    match reason {
+        stop::NO_SPACE => "the disk was full",
+        stop::NO_LAUNCHER => "the recorder was killed",
+        stop::STALLED => "the recorder was stopped or did not answer",
+        stop::INTERNAL_ERROR => "relive had an internal error",
+        stop::LIMIT => "it reached its time or size limit",
+        _ => stop::resource_limit(reason).unwrap_or("the program did something that can't be recorded"),
+    }
+}
+
+/// How old the data of a saved ring is.
+pub(crate) fn staleness(Stale { age, reason }: Stale) -> String {
+    format!("its newest data is about {:.1} s old, because {}", age.as_secs_f64(), stop_reason(reason))
 }
 
 /// Why a replay stops before the program has ended by itself.
@@ -65,24 +84,19 @@ pub(crate) fn why_it_ends(recording: &Recording, outcome: Option<Outcome>) -> St
         (None, Some(Outcome::Exited(_))) if recording.manifest.files.iter().any(lacks) => {
             "one of its processes had no space for its trace file, or could not open it".to_owned()
         }
-        (Some(stop::NO_SPACE), _) => "the disk was full".to_owned(),
-        (Some(stop::NO_LAUNCHER), _) => "the recorder was killed".to_owned(),
-        (Some(stop::CLOSED), None) if recording.manifest.outcome.is_none() => {
+        (Some(stop::CLOSED), None) if recording.manifest.outcome.or(recording.manifest.dropped_outcome).is_none() => {
             "it was saved while the program ran".to_owned()
         }
         (Some(stop::CLOSED), _) | (None, Some(Outcome::Exited(_))) => {
             "a process was still running when the first process ended".to_owned()
         }
-        (Some(stop::INTERNAL_ERROR), _) => "relive had an internal error".to_owned(),
-        (Some(stop::LIMIT), _) => "it reached its time or size limit".to_owned(),
-        (Some(reason), _) => {
-            stop::resource_limit(reason).unwrap_or("the program did something that can't be recorded").to_owned()
-        }
+        (Some(reason), _) => stop_reason(reason).to_owned(),
         (None, Some(Outcome::Killed(signal))) => match recording.manifest.chaos.as_ref().and_then(|chaos| chaos.hang) {
             Some(Hang::Deadlock) => "the program deadlocked".to_owned(),
             Some(Hang::Timeout) => "the program reached the timeout".to_owned(),
             None => format!("killed by {}", signals::name(signal)),
         },
+        (None, None) if recording.manifest.dropped_outcome.is_some() => "the process was killed".to_owned(),
         (None, None) => "it was not finished".to_owned(),
     }
 }

@@ -1,7 +1,7 @@
 //! Warnings about processes and requests that are missing from a trace, and about files that are no longer on this
 //! machine. Several commands print the same lines.
 
-use crate::{message, output};
+use crate::{describe, message, output};
 use relive_session::replay::Replayer;
 use relive_trace::manifest::{CutOff, Manifest};
 use std::time::Duration;
@@ -59,6 +59,12 @@ pub(crate) fn report_dropped(folder: &std::path::Path, rest: &str) {
         message::say(format_args!(
             "the first snapshot is at {start:.1} s of {:.1} s; what happened earlier {rest}",
             whole.max(start)
+        ));
+    }
+    if manifest.dropped_outcome.is_some() {
+        message::say(format_args!(
+            "the trace leaves out the first process ({}), which has no snapshot because it was idle or had ended",
+            describe::status(&manifest)
         ));
     }
 }

@@ -3,6 +3,7 @@
 //! The gate and the environment call this layer. It uses only `state`.
 
 pub mod chunk;
+pub(crate) mod gap;
 pub(crate) mod inputs_file;
 pub mod limit;
 pub(crate) mod snapshot_file;

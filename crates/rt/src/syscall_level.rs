@@ -7,6 +7,7 @@
 mod actions;
 mod calls;
 mod cloning;
+mod crashes;
 pub(crate) mod delivery;
 mod exiting;
 mod frame;
@@ -181,6 +182,7 @@ impl Kernel for Emulation {
     fn system_call(&self, context: &mut Context) {
         let task = Task::current();
         task.place.set(Place::Call { anchors: task.thread().serial.anchors() });
+        crashes::follow(task, context);
         calls::handle(task, context);
         task.place.set(Place::Program);
     }

@@ -146,7 +146,9 @@ impl Files {
             FdRequest::Inputs(image) => {
                 writing().create(true).truncate(false).open(self.folder.join(inputs_name(image)))
             }
-            FdRequest::Snapshot(segment) => writing().create_new(true).open(snapshot_path(&self.folder, segment)),
+            FdRequest::Snapshot(segment) => {
+                writing().read(true).create_new(true).open(snapshot_path(&self.folder, segment))
+            }
             FdRequest::Spool => {
                 let spool = relive_trace::spool::spool().ok_or(io::ErrorKind::NotFound)?;
                 File::open(format!("/proc/self/fd/{}", spool.as_raw_fd()))

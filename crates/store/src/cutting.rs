@@ -19,7 +19,7 @@ use relive_trace::recording::{End, Process, Recording, inputs_name};
 use relive_trace::saved_process::Item;
 use relive_trace::stream::ThreadStream;
 pub use snapshot_file::snapshot_path;
-pub(crate) use snapshot_file::{SnapshotFile, read_head};
+pub(crate) use snapshot_file::{SnapshotFile, corrupt, read_head, verify};
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -67,7 +67,7 @@ impl Image {
         self.segments[0].snapshot.as_ref()
     }
 
-    fn threads(&self) -> impl Iterator<Item = &ThreadStream> {
+    pub(crate) fn threads(&self) -> impl Iterator<Item = &ThreadStream> {
         self.segments.iter().flat_map(|segment| &segment.threads)
     }
 }
@@ -143,6 +143,7 @@ fn describe_first(manifest: &mut Manifest, images: &[Image], snapshot: &Snapshot
     }
     if first.parent_pid != Some(0) {
         let last = &images.iter().rfind(|image| image.process.pid == first.process.pid).unwrap_or(first).process;
+        manifest.dropped_outcome = manifest.dropped_outcome.or(manifest.outcome);
         manifest.outcome = match (last.fatal_signal, last.end) {
             (Some(fatal), _) => Some(Outcome::Killed(fatal.signal as u8)),
             (None, End::Exited { code, .. }) => Some(Outcome::Exited(code as u8)),

@@ -5,19 +5,24 @@
 
 mod reading;
 
-use crate::cutting::{self, CutError, read_head};
+use crate::cutting::{self, CutError, Image, SnapshotFile, read_head};
 use relive_host::private_folder;
+use relive_trace::layout::{RING_CHECKSUMS_SINCE, WINDOW_BYTES, stop};
 use relive_trace::manifest::{Manifest, State};
 use relive_trace::opened::OPENED;
-use relive_trace::schedule::Mark;
+use relive_trace::recording::End;
+use relive_trace::schedule::{Entry, Mark};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, TryLockError};
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const CUTS: &str = "cuts.json";
+/// The list is padded to this length, which is enough for some fifty cuts.
+const CUTS_BYTES_MIN: usize = 8192;
 /// The recorder holds a lock on this file.
 const RECORDER: &str = "recorder.lock";
 /// The presence of this file asks the recorder for a cut.
@@ -37,6 +42,28 @@ pub struct Cut {
     pub first_segment: u32,
     /// Some process has run since then without taking its snapshot.
     pub has_failed: bool,
+    /// Some process was not recorded at some time before the next cut. No trace goes on past that one.
+    pub gap: Option<Gap>,
+}
+
+/// The beginning of a time in which a process was not recorded.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Gap {
+    /// The time of the last mark before it.
+    pub time: u64,
+    /// Events with a later timestamp may depend on what is missing. A data file may name an earlier one.
+    pub clock: u64,
+    /// One of [`stop`].
+    pub reason: u32,
+}
+
+/// Says that a saved trace does not reach the present.
+#[derive(Clone, Copy, Debug)]
+pub struct Stale {
+    /// About how long ago it ends.
+    pub age: Duration,
+    /// One of [`stop`].
+    pub reason: u32,
 }
 
 /// How far the snapshots of a cut have got. The worst one counts, which is the last here.
@@ -107,19 +134,38 @@ impl Ring {
         private_folder::create(&self.folder)?;
         let recorder = private_folder::create_file(&self.folder.join(RECORDER))?;
         recorder.lock()?;
+        // The second call leaves the spare file.
+        self.write_cuts(&[Cut::default()])?;
         self.write_cuts(&[Cut::default()])?;
         Ok(recorder)
     }
 
-    /// Replaces the list of cuts.
+    /// Replaces the list of cuts. Two files take turns, so that a gap can be listed while the disk is full.
     pub fn write_cuts(&self, cuts: &[Cut]) -> io::Result<()> {
-        let fresh = self.folder.join(CUTS).with_extension("new");
-        private_folder::write(&fresh, serde_json::to_vec(cuts)?)?;
-        fs::rename(fresh, self.folder.join(CUTS))
+        let list = self.folder.join(CUTS);
+        let spare = list.with_extension("new");
+        let mut file = File::options().write(true).open(&spare).or_else(|_| private_folder::create_file(&spare))?;
+        // A reader may have opened this file while it was the list.
+        file.try_lock()?;
+        let mut text = serde_json::to_vec(cuts)?;
+        text.resize(text.len().max(CUTS_BYTES_MIN).max(file.metadata()?.len() as usize), b' ');
+        file.write_all(&text)?;
+        drop(file);
+        renameat_with(CWD, &spare, CWD, &list, RenameFlags::EXCHANGE).or_else(|_| fs::rename(&spare, &list))
     }
 
     fn cuts(&self) -> io::Result<Vec<Cut>> {
-        Ok(serde_json::from_slice(&fs::read(self.folder.join(CUTS))?)?)
+        let file = File::open(self.folder.join(CUTS))?;
+        file.lock_shared()?;
+        Ok(serde_json::from_str(&io::read_to_string(file)?)?)
+    }
+
+    /// Whether the disk has room for a new segment and a small snapshot.
+    pub fn has_room(&self) -> bool {
+        let Ok(disk) = rustix::fs::statvfs(&self.folder) else { return true };
+        let free = if rustix::process::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
+        // A file system without a limit has no size.
+        disk.f_blocks == 0 || free.saturating_mul(disk.f_frsize) >= 2 * WINDOW_BYTES
     }
 
     /// Whether `relive save` has asked for a cut since the last call.
@@ -159,18 +205,19 @@ impl Ring {
     }
 
     /// Makes these the `cuts`, and removes what lies before the first, except for the segments `in_use`. Fails while the ring
-    /// is [held](Self::hold).
-    pub fn drop_before(&self, cuts: &[Cut], in_use: &[u32]) -> io::Result<()> {
+    /// is [held](Self::hold). Returns whether the list could be written.
+    pub fn drop_before(&self, cuts: &[Cut], in_use: &[u32]) -> io::Result<bool> {
         let folder = File::open(&self.folder)?;
         folder.try_lock()?;
-        self.write_cuts(cuts)?;
+        // On a full copy-on-write file system, only the removal makes room for the list.
+        let is_listed = self.write_cuts(cuts).is_ok();
         let segments = [".snapshot", ".trace", ".inputs"].into_iter().flat_map(|suffix| self.numbered("p", suffix));
         let old =
             segments.filter(|&(index, _)| index < cuts[0].first_segment.into() && !in_use.contains(&(index as u32)));
         let lists = self.numbered("opened-", ".list").into_iter().filter(|&(time, _)| time <= cuts[0].time);
         // A file that stays is removed with the next ones.
         old.chain(lists).for_each(|(_, path)| _ = fs::remove_file(path));
-        Ok(())
+        Ok(is_listed)
     }
 
     /// Keeps all segments as long as the returned file is open.
@@ -180,8 +227,14 @@ impl Ring {
         Ok(folder)
     }
 
-    /// Writes what the running program has done up to now into the empty folder `target`.
-    pub fn save(&self, target: &Path) -> Result<(), CutError> {
+    /// Whether some process [holds](Self::hold) the ring.
+    pub fn is_held(&self) -> bool {
+        File::open(&self.folder).is_ok_and(|folder| matches!(folder.try_lock(), Err(TryLockError::WouldBlock)))
+    }
+
+    /// Writes what the running program has done up to now into the empty folder `target`. The trace begins before the time
+    /// `moment` if it can.
+    pub fn save(&self, target: &Path, moment: u64) -> Result<Option<Stale>, CutError> {
         let _held = self.hold()?;
         let manifest = Manifest::read(&self.trace)?;
         let before = self.cuts()?.last().map_or(0, |cut| cut.time);
@@ -196,7 +249,10 @@ impl Ring {
             end = self.cuts()?.iter().map(|cut| cut.time).find(|&time| time > before);
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        self.write(manifest, Some(now.as_millis() as u64), Some(end.unwrap_or(u64::MAX)), target)
+        let elapsed = now.saturating_sub(Duration::from_millis(manifest.started_ms));
+        let gap = self.write(manifest, Some(now.as_millis() as u64), Some(end.unwrap_or(u64::MAX)), moment, target)?;
+        Ok(gap
+            .map(|Gap { time, reason, .. }| Stale { age: elapsed.saturating_sub(Duration::from_micros(time)), reason }))
     }
 
     /// Turns the ring into the trace that has it. Without the recorder's `manifest`, processes may still run.
@@ -208,37 +264,83 @@ impl Ring {
         if stored.state == State::Unfinished {
             let changed = folder.metadata()?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
             match manifest {
-                Some(manifest) => self.write(manifest, None, None, &self.trace)?,
-                None => self.write(stored, Some(changed.as_millis() as u64), Some(u64::MAX), &self.trace)?,
-            }
+                Some(manifest) => self.write(manifest, None, None, u64::MAX, &self.trace)?,
+                None => self.write(stored, Some(changed.as_millis() as u64), Some(u64::MAX), u64::MAX, &self.trace)?,
+            };
         }
         let _ = fs::remove_dir_all(&self.folder);
         Ok(())
     }
 
-    /// If processes may still run, `end` is the time from which their segments are left out.
+    /// If processes may still run, `end` is the time from which their segments are left out. Returns the gap at which the
+    /// trace ends, if any.
     fn write(
         &self,
         mut manifest: Manifest,
         ended_ms: Option<u64>,
         end: Option<u64>,
+        moment: u64,
         target: &Path,
-    ) -> Result<(), CutError> {
+    ) -> Result<Option<Gap>, CutError> {
         manifest.ended_ms = manifest.ended_ms.or(ended_ms);
+        if manifest.format >= RING_CHECKSUMS_SINCE {
+            self.numbered("p", ".snapshot").iter().try_for_each(|(_, path)| cutting::verify(path))?;
+        }
         let mut cuts = self.cuts()?;
         cuts.retain(|cut| end.is_none_or(|end| cut.time < end));
-        let oldest = cuts.first().ok_or(CutError::NoSnapshot)?;
-        let mut images = self.images(oldest, end);
+        let snapshots = self.snapshots();
+        let is_whole =
+            |cut: &&Cut| cut.time < moment && matches!(cut.status(&snapshots), Status::Complete | Status::Writing);
+        let whole = cuts.split_inclusive(|cut| cut.gap.is_some()).rev().find_map(|part| part.iter().find(is_whole));
+        let first = whole.or(cuts.first()).ok_or(CutError::NoSnapshot)?;
+        let mut later = cuts.iter().skip_while(|cut| cut.time < first.time);
+        let gap = later.find_map(|cut| cut.gap);
+        let end = later.next().map(|cut| cut.time).or(end);
+        let mut images = self.images(first, end, gap.is_some());
         for _ in 0..if end.is_some() { SAVE_ATTEMPTS } else { 0 } {
             if !matches!(images, Err(CutError::Changing | CutError::Trace(_))) {
                 break;
             }
             sleep(SAVE_POLL);
-            images = self.images(oldest, end);
+            images = self.images(first, end, gap.is_some());
         }
-        let snapshots = self.snapshots();
-        let whole = cuts.iter().find(|cut| matches!(cut.status(&snapshots), Status::Complete | Status::Writing));
+        let mut images = images?;
+        let stopped = images.iter().filter_map(gap_of).min_by_key(|gap| gap.time);
         manifest.lost_processes += u32::from(whole.is_none());
-        cutting::write(images?, whole.unwrap_or(oldest).time, manifest, &self.folder, target)
+        if let Some(gap) = gap {
+            end_at(gap, first, &mut images);
+        }
+        cutting::write(images, first.time, manifest, &self.folder, target)?;
+        Ok(gap.or(stopped))
+    }
+}
+
+/// Where the recording of the image has stopped by itself, if it has.
+fn gap_of(image: &Image) -> Option<Gap> {
+    let End::Stopped { reason, clock } = image.process.end else { return None };
+    if reason == stop::CLOSED {
+        return None;
+    }
+    let entries = image.threads().flat_map(relive_trace::stream::ThreadStream::schedule);
+    let times = entries.filter_map(|entry| if let Entry::Mark(mark) = entry { Some(mark.time) } else { None });
+    Some(Gap { time: times.max().unwrap_or(0), clock, reason })
+}
+
+/// Makes the images, which begin at the cut `first`, end at the `gap` unless they have ended before it.
+fn end_at(gap: Gap, first: &Cut, images: &mut [Image]) {
+    let last_clock = |image: &Image| image.threads().map(|thread| thread.clock).max().unwrap_or(0);
+    let snapshots = images.iter().flat_map(|image| &image.segments).flat_map(|segment| &segment.snapshot);
+    let restored = snapshots.filter(|snapshot| snapshot.head.mark.is_at(first.time)).flat_map(SnapshotFile::threads);
+    // The clock of a process that keeps to itself may lag far behind.
+    let earliest = restored.map(|thread| thread.clock).max().unwrap_or(0);
+    let clock = gap.clock.max(earliest).min(images.iter().map(last_clock).max().unwrap_or(0));
+    for image in images {
+        let clock = match image.process.end {
+            End::Stopped { clock: own, .. } => own.min(clock),
+            End::Live if image.process.fatal_signal.is_none() => clock,
+            _ if last_clock(image) > clock => clock,
+            _ => continue,
+        };
+        image.process.end = End::Stopped { reason: gap.reason, clock };
     }
 }

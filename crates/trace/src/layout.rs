@@ -86,6 +86,10 @@ pub const MARKS_SINCE: u32 = 18;
 pub const MPI_BUFFERS_SINCE: u32 = 18;
 /// The first version in which `_Unwind_Backtrace` makes an anchor for each frame that it shows, and one at its end.
 pub const UNWINDER_ANCHORS_SINCE: u32 = 18;
+/// The first version whose ring has checksums of its snapshots.
+pub const RING_CHECKSUMS_SINCE: u32 = 19;
+/// The first version that stores how far a failed `madvise` has got.
+pub const PARTIAL_ADVICE_SINCE: u32 = 19;
 /// The versions that can be read: the released ones, and the current one. Version 16 added MPI logs, the library level
 /// and schedules. The `*_SINCE` constants describe the other changes.
 pub const READABLE: [u32; 5] = [14, 16, 17, 18, FORMAT_VERSION];
@@ -135,8 +139,10 @@ pub mod stop {
     pub const NO_MEMORY: u32 = 8;
     /// An invariant of the runtime was broken.
     pub const INTERNAL_ERROR: u32 = 9;
+    /// The launcher was stopped or did not answer, under `--keep-last`.
+    pub const STALLED: u32 = 10;
     /// The highest reason.
-    pub const LAST: u32 = INTERNAL_ERROR;
+    pub const LAST: u32 = STALLED;
 
     /// The reason for a failure to open, grow or map a file of the trace. The errno may have either sign.
     pub const fn of_errno(errno: isize) -> u32 {

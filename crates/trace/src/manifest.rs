@@ -96,6 +96,9 @@ pub struct Manifest {
     /// The microseconds at the start of the run that the trace leaves out. Added in format 18.
     #[serde(default, skip_serializing_if = "is_default")]
     pub dropped_us: u64,
+    /// How the process that the recorder started has ended, if the trace leaves it out. Added in format 19.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub dropped_outcome: Option<Outcome>,
     /// The processes that were still running when the recording ended. Added in format 16.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cut_off: Vec<CutOff>,
@@ -387,6 +390,7 @@ impl Manifest {
             inputs: Vec::new(),
             snapshots: Vec::new(),
             dropped_us: 0,
+            dropped_outcome: None,
             cut_off: Vec::new(),
             lost_processes: 0,
             expired: Vec::new(),

@@ -19,6 +19,8 @@ pub struct Head {
     pub mark: Mark,
     /// The offset of the description, which takes the rest of the file; 0 until that is complete.
     pub description: u64,
+    /// The result of [`Self::checksum_with`]; 0 until the file is complete.
+    pub checksum: u64,
 }
 
 impl Head {
@@ -26,14 +28,39 @@ impl Head {
     pub const ROOM: u64 = 4096;
 
     /// The bytes in the file.
-    pub fn to_words(self) -> [[u8; 8]; 5] {
-        [self.image.into(), self.mark.since, self.mark.time, self.mark.clock, self.description].map(u64::to_le_bytes)
+    pub fn to_words(self) -> [[u8; 8]; 6] {
+        let Self { image, mark, description, checksum } = self;
+        [image.into(), mark.since, mark.time, mark.clock, description, checksum].map(u64::to_le_bytes)
     }
 
     /// The inverse of [`Self::to_words`].
-    pub fn from_words(words: [[u8; 8]; 5]) -> Self {
-        let [image, since, time, clock, description] = words.map(u64::from_le_bytes);
-        Self { image: image as u32, mark: Mark { since, time, clock }, description }
+    pub fn from_words(words: [[u8; 8]; 6]) -> Self {
+        let [image, since, time, clock, description, checksum] = words.map(u64::from_le_bytes);
+        Self { image: image as u32, mark: Mark { since, time, clock }, description, checksum }
+    }
+
+    /// The checksum of the other fields, the pages and the description. `read_at` fills a buffer from an offset as far as
+    /// the file goes, and returns that length. The length of `buffer` is a multiple of the page size.
+    ///
+    /// This is the round of XXH64, because the runtime has no library for hashes.
+    pub fn checksum_with(self, buffer: &mut [u8], read_at: &dyn Fn(&mut [u8], u64) -> Option<usize>) -> Option<u64> {
+        let mix = |sum: u64, word: u64| {
+            sum.wrapping_add(word.wrapping_mul(0xC2B2_AE3D_27D4_EB4F))
+                .rotate_left(31)
+                .wrapping_mul(0x9E37_79B1_85EB_CA87)
+        };
+        let mut lanes = [self.image.into(), self.mark.since, self.mark.time, self.mark.clock];
+        let mut offset = Self::ROOM;
+        while let length @ 1.. = read_at(buffer, offset)? {
+            buffer[length..].fill(0);
+            for stripe in buffer[..length.next_multiple_of(32)].as_chunks::<32>().0 {
+                for (lane, word) in lanes.iter_mut().zip(stripe.as_chunks().0) {
+                    *lane = mix(*lane, u64::from_le_bytes(*word));
+                }
+            }
+            offset += length as u64;
+        }
+        Some(lanes.into_iter().fold(mix(self.description, offset), mix))
     }
 }
 
@@ -203,4 +230,6 @@ pub enum Item<'a> {
     Keys(u32),
     /// A mapping, its `PROT_` bits and its protection key.
     Key(Span, u8, u8),
+    /// Pages on which the process has called `mseal`.
+    Sealed(Span),
 }

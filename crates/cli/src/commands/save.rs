@@ -1,7 +1,7 @@
 //! `relive save`: makes a trace of what a running `record --keep-last` has.
 
 use crate::recorder::create_named;
-use crate::{embedded, message, missing, output};
+use crate::{describe, embedded, message, missing, output};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use relive_session::record::flight::create_beside;
@@ -55,10 +55,16 @@ pub(super) fn run(options: &SaveArgs) -> Result<u8> {
         Some(folder) => create_named(folder)?,
         None => create_beside(&trace).with_context(fail)?,
     };
-    ring.save(&target).inspect_err(|_| _ = std::fs::remove_dir_all(&target)).with_context(fail)?;
+    let stale =
+        ring.save(&target, u64::MAX).inspect_err(|_| _ = std::fs::remove_dir_all(&target)).with_context(fail)?;
     FileStore::of(&target, &embedded::cache_folder()?).take_in(&target).iter().for_each(message::say);
+    let size = output::bytes(folder_bytes(&target));
+    match stale {
+        Some(stale) => message::say(format_args!("saved {size}, but {}", describe::staleness(stale))),
+        None if options.quiet => {}
+        None => message::say(format_args!("saved {size}, up to now; the recording goes on")),
+    }
     if !options.quiet {
-        message::say(format_args!("saved {}; the recording goes on", output::bytes(folder_bytes(&target))));
         missing::report_dropped(&target, "was not kept");
     }
     output::print(|out| writeln!(out, "{}", target.display()))?;

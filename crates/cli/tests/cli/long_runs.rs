@@ -1,8 +1,11 @@
 //! Tests long runs: bounded memory and disk, `record --keep-last`, `save` and `trim`.
 
+mod crashes;
+mod gaps;
 mod keep_last;
 mod resources;
 mod servers;
+mod signals;
 mod snapshots;
 mod trees;
 
@@ -37,6 +40,13 @@ fn start(site: &Site, command: &str) -> Running {
     assert!(recorder.wait_until(LIMIT, |recorder| !recorder.stdout_so_far().is_empty()));
     await_turnover(site, &mut recorder);
     recorder
+}
+
+/// Waits until the program, or a recorder with `2>&1`, has printed `text`.
+#[track_caller]
+fn await_output(recorder: &mut Running, text: &str) {
+    let output = |recorder: &Running| String::from_utf8_lossy(&recorder.stdout_so_far()).into_owned();
+    assert!(recorder.wait_until(LIMIT, |recorder| output(recorder).contains(text)), "{text}: {}", output(recorder));
 }
 
 /// Lets `steps.c` end.

@@ -344,7 +344,7 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
                 emulate::emulate(thread, row, number, &arguments, outputs)
             }),
             // Once the recording has stopped, nothing is refused.
-            Ok(Resolved::Refuse(_)) if control::mode() == Mode::Record && !writer::is_recorded(thread) => {
+            Ok(Resolved::Refuse(_)) if control::mode() == Mode::Record && !writer::may_record(thread) => {
                 program_call::program_syscall(number, &arguments)
             }
             Ok(Resolved::Refuse(errno)) => denied::refuse(number, &arguments, errno),

@@ -175,6 +175,16 @@ pub fn has_lost_launcher() -> bool {
     procfs::has_ended(control_block().launcher)
 }
 
+/// Whether the launcher of `--keep-last` is stopped, or has shown no sign of life since a process gave up on it. The
+/// program must not wait for it then.
+pub(crate) fn is_launcher_stalled() -> bool {
+    if process_mode() != Mode::Record || !takes_snapshots() {
+        return false;
+    }
+    let Control { flight, launcher, .. } = control_block();
+    flight.stalled_at.load(Ordering::SeqCst) == flight.now.load(Ordering::SeqCst) || procfs::is_stopped(*launcher)
+}
+
 /// Why a process can't attach to its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttachError {
@@ -323,13 +333,21 @@ fn free_slot(slots: &[ProcessSlot]) -> Option<usize> {
     let take = |s: &ProcessSlot| s.state.compare_exchange(0, IN_USE, Ordering::AcqRel, Ordering::Relaxed).is_ok();
     let never = AtomicU32::new(0);
     for _ in 0..TRIES {
-        let free = slots.iter().position(take);
+        let free = slots.iter().position(take).or_else(|| slots.iter().position(take_over));
         if free.is_some() {
             return free;
         }
         syscall::futex_wait(&never, 0, Some(PAUSE_MS));
     }
     None
+}
+
+/// Under `--keep-last`, takes the slot if its process has ended, because a stopped launcher frees none.
+fn take_over(slot: &ProcessSlot) -> bool {
+    let pid = slot.pid.load(Ordering::Acquire);
+    let is_answered = slot.wanted.load(Ordering::Acquire) <= slot.reserved.load(Ordering::Acquire);
+    let is_left = takes_snapshots() && pid != 0 && is_answered && procfs::has_ended(pid);
+    is_left && slot.pid.compare_exchange(pid, 0, Ordering::AcqRel, Ordering::Relaxed).is_ok()
 }
 
 /// Caches the current process ID for [`pid`], and returns it.

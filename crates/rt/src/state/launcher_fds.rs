@@ -19,23 +19,22 @@ pub(crate) fn open(path: &[u8], flags: u32, wanted: FdRequest) -> isize {
 
 /// Like [`open`] for the control block, in a process that knows only the block's path.
 pub(crate) fn open_control(path: &[u8]) -> isize {
-    let from_launcher = || launcher_of(path).and_then(|launcher| request_from(launcher, FdRequest::Control));
+    let from_launcher = || launcher_of(path).and_then(|launcher| ask_of(launcher, &FdRequest::Control.to_bytes()));
     or_from_launcher(syscall::open(path, syscall::O_RDWR), from_launcher)
 }
 
 /// Requests a descriptor for a session file from the launcher.
 pub(crate) fn request(wanted: FdRequest) -> Option<u32> {
-    request_from(control::control_block().launcher, wanted)
+    ask(&wanted.to_bytes())
 }
 
 /// Like [`request`], for a request that is encoded already.
 pub(crate) fn ask(request: &[u8]) -> Option<u32> {
-    let launcher = control::control_block().launcher;
-    request_fd(&name(launcher), launcher, request)
+    ask_of(control::control_block().launcher, request)
 }
 
-fn request_from(launcher: u32, wanted: FdRequest) -> Option<u32> {
-    request_fd(&name(launcher), launcher, &wanted.to_bytes())
+fn ask_of(launcher: u32, request: &[u8]) -> Option<u32> {
+    if control::is_launcher_stalled() { None } else { request_fd(&name(launcher), launcher, request) }
 }
 
 fn or_from_launcher(opened: isize, from_launcher: impl FnOnce() -> Option<u32>) -> isize {

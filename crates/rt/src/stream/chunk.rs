@@ -5,7 +5,7 @@
 //! the file because growing it here would kill a program under `RLIMIT_FSIZE` with `SIGXFSZ`. Unless [`reserved_fds`]
 //! protects it, no descriptor stays open, because programs close descriptors that they don't know.
 
-use super::inputs_file;
+use super::{gap, inputs_file};
 use crate::state::control::{self, Mode};
 use crate::state::launcher_fds::{self, EROFS};
 use crate::state::log;
@@ -15,7 +15,7 @@ use crate::stream::limit;
 use core::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use relive_sys::linux::constants::neg_errno::ENOENT;
 use relive_sys::linux::constants::neg_errno::{self, EACCES};
-use relive_sys::linux::constants::{MAP_FIXED, PROT_READ};
+use relive_sys::linux::constants::{MAP_FIXED, MAP_SHARED, PROT_READ, PROT_WRITE};
 use relive_sys::linux::{spare_fds, syscall};
 use relive_sys::sync::lock::Lock;
 use relive_trace::control::mode;
@@ -39,11 +39,13 @@ struct Windows {
     reserved: u64,
     /// Addresses of the spans mapped so far; spans are never unmapped.
     spans: [usize; SPANS_MAX],
+    /// How many of them show this file. The others are left from earlier segments, and are used again.
+    mapped: usize,
     stopped: bool,
 }
 
 static WINDOWS: Lock<Windows> =
-    Lock::new(Windows { position: FILE_HEADER_BYTES, reserved: 0, spans: [0; SPANS_MAX], stopped: false });
+    Lock::new(Windows { position: FILE_HEADER_BYTES, reserved: 0, spans: [0; SPANS_MAX], mapped: 0, stopped: false });
 
 /// The initial header of a new chunk.
 pub type Seed = ChunkHeader;
@@ -100,8 +102,9 @@ impl Windows {
         if span >= SPANS_MAX {
             return Err(stop::NO_SPACE);
         }
-        if self.spans[span] == 0 {
-            self.spans[span] = map(span as u64 * SPAN_BYTES)?;
+        if span == self.mapped {
+            self.spans[span] = map(span as u64 * SPAN_BYTES, self.spans[span])?;
+            self.mapped += 1;
             if span == 0 {
                 self.write_file_header();
             }
@@ -165,7 +168,7 @@ impl Windows {
 
     fn file_header(&mut self) -> Option<&mut FileHeader> {
         // SAFETY: the first page of the file is mapped, and the header is accessed only under the lock.
-        (self.spans[0] != 0).then(|| unsafe { &mut *(self.spans[0] as *mut FileHeader) })
+        (self.mapped != 0).then(|| unsafe { &mut *(self.spans[0] as *mut FileHeader) })
     }
 
     /// Lowers the cutoff to `clock`, at which another thread ran out of space, if that is less than the current cutoff.
@@ -180,6 +183,7 @@ impl Windows {
 
     fn stop(&mut self, reason: u32, clock: u64) {
         self.stopped = true;
+        let was_cut = self.file_header().is_some_and(|header| header.end == end::STOPPED);
         if let Some(header) = self.file_header().filter(|h| h.end != end::STOPPED) {
             header.end = end::STOPPED;
             header.stop_reason = reason;
@@ -190,7 +194,13 @@ impl Windows {
             // Only the derived order is lost. The launcher sees the mark in the header and discards it.
             return;
         }
-        if self.spans[0] == 0 {
+        if gap::may_pass(reason) && !was_cut {
+            if self.mapped == 0 && control::file() == control::process() {
+                control::control_block().flight.note_gap_clock(clock);
+            }
+            return gap::open(reason);
+        }
+        if self.mapped == 0 {
             HAS_NO_FILE.store(true, Ordering::Relaxed);
             control::control_block().children.lost.fetch_add(u32::from(is_lost()), Ordering::Relaxed);
         }
@@ -232,10 +242,13 @@ pub unsafe fn start_file(main_thread: u32) {
     let mut w = WINDOWS.lock();
     MAIN_THREAD.store(main_thread as u64, Ordering::Relaxed);
     if control::takes_snapshots() {
-        w.spans.iter().copied().take_while(|&span| span != 0).for_each(replace_by_zeros);
+        w.spans[..w.mapped].iter().copied().for_each(replace_by_zeros);
+    } else {
+        // The parent's spans stay mapped in a child. Each costs 64 MiB of address space but no memory.
+        w.spans = [0; SPANS_MAX];
     }
-    // The parent's spans stay mapped in a child. Each costs 64 MiB of address space but no memory.
-    w.spans = [0; SPANS_MAX];
+    w.mapped = 0;
+    gap::close();
     HEADER_PAGE.store(0, Ordering::Release);
     w.position = FILE_HEADER_BYTES;
     w.reserved = control::process_slot().reserved.load(Ordering::Acquire);
@@ -245,8 +258,7 @@ pub unsafe fn start_file(main_thread: u32) {
     inputs_file::start_file();
 }
 
-/// Lets go of a span of an earlier file, whose disk space the launcher can then free. The states of threads that have ended
-/// still point into it, so it stays readable.
+/// Lets go of a span of an earlier file, whose disk space the launcher can then free. Its addresses stay reserved.
 fn replace_by_zeros(span: usize) {
     let flags = syscall::MAP_PRIVATE_ANONYMOUS as usize | MAP_FIXED;
     // SAFETY: the span is the runtime's own mapping, to which no thread writes again.
@@ -264,6 +276,9 @@ pub fn stop_recording(reason: u32, clock: u64) {
     let mut w = WINDOWS.lock();
     if w.stopped {
         w.lower_cut(clock);
+        if !gap::may_pass(reason) {
+            gap::close();
+        }
     } else {
         w.stop(reason, clock);
     }
@@ -274,7 +289,9 @@ pub fn stop_recording(reason: u32, clock: u64) {
 pub fn cut(reason: u32, clock: u64) -> bool {
     let mut w = WINDOWS.lock();
     if w.stopped {
-        return false;
+        let was_gap = gap::is_open();
+        gap::close();
+        return was_gap;
     }
     let Some(header) = w.file_header() else { return false };
     if header.end == end::STOPPED {
@@ -315,10 +332,21 @@ pub fn note_fatal_signal(fatal: FatalSignal, state: &fatal::CrashState) {
 /// Asks the launcher to reserve `end` bytes of this process's file and waits for the answer.
 fn reserve(end: u64) -> Result<u64, u32> {
     const LAUNCHER_POLL_MS: u32 = 200;
+    /// Under `--keep-last`, a gap begins when the launcher has not answered for this long.
+    const STALL_TIMEOUT_MS: u32 = 5000;
     let control = control::control_block();
     let slot = control::process_slot();
+    let may_give_up = gap::may_pass(stop::STALLED);
+    if may_give_up && slot.reserved.load(Ordering::Acquire) < end {
+        if control::is_launcher_stalled() {
+            return Err(stop::STALLED);
+        }
+        // The disk may have been full only when the window was requested in advance.
+        slot.error.store(0, Ordering::Release);
+    }
     slot.wanted.fetch_max(end, Ordering::AcqRel);
     control::notify_launcher();
+    let mut waited_ms = 0;
     loop {
         let reply = slot.reply.load(Ordering::Acquire);
         let reserved = slot.reserved.load(Ordering::Acquire);
@@ -334,9 +362,18 @@ fn reserve(end: u64) -> Result<u64, u32> {
             mode::LIMIT_REACHED => return Err(stop::LIMIT),
             _ => {}
         }
-        let slept = syscall::futex_wait(&slot.reply, reply, Some(LAUNCHER_POLL_MS));
-        if slept == neg_errno::ETIMEDOUT && control::has_lost_launcher() {
+        if waited_ms >= STALL_TIMEOUT_MS {
+            control.flight.stalled_at.store(control.flight.now.load(Ordering::SeqCst), Ordering::SeqCst);
+            return Err(stop::STALLED);
+        }
+        if syscall::futex_wait(&slot.reply, reply, Some(LAUNCHER_POLL_MS)) != neg_errno::ETIMEDOUT {
+            continue;
+        }
+        if control::has_lost_launcher() {
             return Err(stop::NO_LAUNCHER);
+        }
+        if may_give_up {
+            waited_ms += if control::is_launcher_stalled() { STALL_TIMEOUT_MS } else { LAUNCHER_POLL_MS };
         }
     }
 }
@@ -353,9 +390,18 @@ pub fn latest_clock_of(process: u32) -> u64 {
     clock
 }
 
-/// Maps one span of this process's file.
-fn map(offset: u64) -> Result<usize, u32> {
-    let map = |fd: u32| syscall::mmap(SPAN_BYTES as usize, syscall::MAP_SHARED, fd as i32, offset);
+/// Maps one span of this process's file, in the place of the span at `unused` unless that is 0.
+fn map(offset: u64, unused: usize) -> Result<usize, u32> {
+    let map = |fd: u32| {
+        if unused == 0 {
+            return syscall::mmap(SPAN_BYTES as usize, syscall::MAP_SHARED, fd as i32, offset);
+        }
+        let (bytes, protection, flags) = (SPAN_BYTES as usize, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_FIXED);
+        // SAFETY: that span is the runtime's own mapping, and no thread has a chunk in it any more.
+        unsafe {
+            syscall::syscall6(syscall::number::MMAP, unused, bytes, protection, flags, fd as usize, offset as usize)
+        }
+    };
     let map_and_close = |fd: u32| (map(fd), syscall::close(fd)).0;
     let address = match reserved_fds::get(ReservedFd::Data) {
         Some(fd) => map(fd),
@@ -378,6 +424,9 @@ fn open() -> Result<u32, u32> {
     // Only the launcher creates the file. A file created here would have no space, and writing to its mapping raises
     // SIGBUS.
     let fd = launcher_fds::open(path.as_bytes(), syscall::O_RDWR, wanted);
+    if fd < 0 && control::is_launcher_stalled() {
+        return Err(stop::STALLED);
+    }
     if matches!(fd, ENOENT | EACCES | EROFS) && control::mode() == Mode::Record {
         log::line(format_args!(
             "recording of process {} stopped: the trace's folder was removed, or is outside its sandbox; the program goes on, \

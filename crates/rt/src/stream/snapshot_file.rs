@@ -28,8 +28,9 @@ impl SnapshotFile {
     pub(crate) fn create(file: u32, head: Head) -> Option<Self> {
         const FLOCK: usize = 73;
         const LOCK_EX: usize = 2;
+        const O_CREAT: u32 = 0o100;
         let opened =
-            launcher_fds::open(Path::snapshot(file).as_bytes(), syscall::O_WRITE_NEW, FdRequest::Snapshot(file));
+            launcher_fds::open(Path::snapshot(file).as_bytes(), syscall::O_RDWR | O_CREAT, FdRequest::Snapshot(file));
         let fd = u32::try_from(opened).ok()?;
         syscall::set_owners_mode(fd);
         // SAFETY: the call has no pointers.
@@ -55,7 +56,11 @@ impl SnapshotFile {
 
     pub(crate) fn finish(&self) -> Option<()> {
         self.write_all(&self.description, self.end)?;
-        self.write_all(Head { description: self.end, ..self.head }.to_words().as_flattened(), 0)
+        let head = Head { description: self.end, ..self.head };
+        // The file is read back, because shared memory may have changed since it was written.
+        let read_at = |into: &mut [u8], offset| usize::try_from(syscall::read_at(self.fd, into, offset)).ok();
+        let checksum = head.checksum_with(&mut alloc::vec![0; 16 * PAGE], &read_at)?;
+        self.write_all(Head { checksum, ..head }.to_words().as_flattened(), 0)
     }
 
     fn write_all(&self, bytes: &[u8], offset: u64) -> Option<()> {

@@ -6,7 +6,7 @@ use super::inputs_file;
 use crate::state::invariant::{self, Invariant};
 use crate::state::thread::{Provisional, Thread};
 use crate::state::{arena, control, slow_path};
-use crate::stream::{chunk, limit};
+use crate::stream::{chunk, gap, limit};
 use crate::{Mode, mode};
 use core::ptr::null_mut;
 use core::sync::atomic::{Ordering, compiler_fence};
@@ -198,6 +198,11 @@ pub fn is_recorded(thread: &Thread) -> bool {
     !has_ended(thread)
 }
 
+/// Whether they do now, or may again after a gap.
+pub(crate) fn may_record(thread: &Thread) -> bool {
+    is_recorded(thread) || gap::is_open()
+}
+
 /// Whether the thread's stream has ended.
 fn has_ended(thread: &Thread) -> bool {
     // SAFETY: this is the thread's own current chunk, which is not null.
@@ -322,7 +327,9 @@ fn make_room(thread: &Thread, bytes: u32) -> bool {
     if was_recording {
         slow_path::use_current_chunk(thread);
     }
-    !thread.header.get().is_null()
+    // A scratch chunk is too small for some records.
+    // SAFETY: the pointer is null or the thread's own new chunk.
+    unsafe { thread.header.get().as_ref() }.is_some_and(|new| bytes <= new.size - CHUNK_HEADER_BYTES)
 }
 
 /// Stores the number of events in each object family, for `stats`. The mutex count is implied by the total.

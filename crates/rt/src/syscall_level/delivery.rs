@@ -5,7 +5,7 @@
 
 use super::actions::{self, Action, Actions, is_signal};
 use super::task::Task;
-use super::{RAX, calls, exiting, follows_kernel_rules, frame, is_replay};
+use super::{RAX, RSP, calls, crashes, exiting, follows_kernel_rules, frame, is_replay};
 use crate::gate::kernel_clock;
 use crate::gate::replay::syscalls as replayed;
 use crate::gate::schedule::{self, direct};
@@ -18,6 +18,7 @@ use relive_sys::linux::constants::neg_errno::ENOSYS;
 use relive_sys::linux::constants::{SA_NODEFER, SA_RESETHAND, SI_KERNEL, SIG_DFL, SIGBUS, SIGSEGV, SIGSYS};
 use relive_sys::linux::signal::{Info, bit};
 use relive_sys::linux::syscall_dispatch::SYS_USER_DISPATCH;
+use relive_trace::layout::fatal::is_crash_signal;
 use relive_trace::record::DELIVERY;
 
 /// The data of a [`DELIVERY`] record.
@@ -135,6 +136,7 @@ pub(super) fn bad_frame(task: &Task, context: &mut Context) {
 /// Takes the signal's action.
 fn act(task: &Task, context: &mut Context, signal: &Fault) {
     let number = signal.info.number as u32;
+    crashes::follow(task, context);
     let action = Actions::of(task).get(number);
     // The first process of a PID namespace ignores the signals for which it has no handler.
     let is_init =
@@ -156,8 +158,13 @@ fn act(task: &Task, context: &mut Context, signal: &Fault) {
     if action.flags & SA_RESETHAND != 0 {
         Actions::of(task).set(number, Action { handler: SIG_DFL, ..action });
     }
+    let stack = task.state.stack.get();
     match frame::enter(task, context, signal, action) {
         Ok(()) => {
+            if is_crash_signal(number) {
+                let is_alternate = context.general[RSP].wrapping_sub(stack.base) < stack.bytes;
+                crashes::handler_begins(task, context, if is_alternate { stack.base } else { 0 });
+            }
             let itself = if action.flags as u64 & SA_NODEFER == 0 { bit(number) } else { 0 };
             actions::set_mask(task, mask | action.mask | itself);
         }

@@ -3,8 +3,8 @@
 use super::memory::store;
 use super::task::Task;
 use super::{
-    RDI, actions, calls, delivery, follows_kernel_rules, from_ucontext, futex, is_replay, recorded, sharing, snapshot,
-    suspension, to_ucontext,
+    RDI, actions, calls, crashes, delivery, follows_kernel_rules, from_ucontext, futex, is_replay, recorded, sharing,
+    snapshot, suspension, to_ucontext,
 };
 use crate::environment::dispatch;
 use crate::environment::signals::fatal;
@@ -13,7 +13,7 @@ use crate::lifecycle;
 use crate::state::{control, log, thread, vfork_child};
 use crate::tools::dbi;
 use relive_dbi::{Context, RESTART};
-use relive_sys::linux::constants::{SIGILL, SIGSEGV};
+use relive_sys::linux::constants::{SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
 use relive_sys::linux::signal::{self, Info, bit};
 use relive_sys::linux::syscall::number::{EXECVE, EXIT_GROUP};
 use relive_sys::linux::syscall::{self, syscall6};
@@ -30,7 +30,8 @@ pub(super) fn exit(task: &Task, context: &Context, number: usize) -> ! {
         if task.state.is_process.get() || number != EXIT_GROUP && has_siblings(task) {
             end_thread(task);
         }
-        snapshot::process_ends(code != 0, false);
+        snapshot::process_ends(code != 0);
+        crashes::image_ends(code != 0, false);
         leave_image();
         lifecycle::exiting(code, context.ip as usize);
         lifecycle::ended();
@@ -77,6 +78,7 @@ pub(super) fn execute(task: &Task, number: usize, arguments: &[usize; 6]) -> isi
     } else if leaves {
         leave_image();
     }
+    crashes::image_ends(false, false);
     schedule::marks::bequeath(thread::current());
     let result = calls::pass_on(task, number, arguments);
     if leaves && result != RESTART && !is_replay() {
@@ -100,6 +102,7 @@ fn is_executable(number: usize, &[first, second, _, _, fifth, _]: &[usize; 6]) -
 
 /// Does to the program's memory what the kernel does when a thread ends, and frees the task.
 pub(super) fn release(task: &Task) {
+    crashes::leave_handler(task);
     futex::inheritance::abandon(task);
     futex::release_robust(task);
     let word = task.state.exit_word.get();
@@ -153,7 +156,9 @@ pub(super) fn die(task: &Task, context: &mut Context, info: &Info) {
         let thread = thread::current();
         let is_fault = delivery::is_fault(info);
         let is_crash = is_crash_signal(signal) && (is_fault || task.state.raised.get() == signal);
-        snapshot::process_ends(true, is_crash);
+        snapshot::process_ends(true);
+        // The sender does not matter: a watchdog aborts a process in order to have it examined.
+        crashes::image_ends(true, is_crash_signal(signal) || matches!(signal, SIGTRAP | SIGSYS));
         let instruction = if is_crash && is_fault { context.ip } else { 0 };
         fatal::prepare_death(
             FatalSignal { signal, thread: if is_crash { thread.index.get() } else { NONE }, instruction },

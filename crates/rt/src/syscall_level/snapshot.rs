@@ -16,6 +16,7 @@ use crate::gate::operation::Action;
 use crate::gate::schedule::{self, direct, marks};
 use crate::state::path::Path;
 use crate::state::{control, protection_keys};
+use crate::stream::chunk;
 use crate::stream::snapshot_file::SnapshotFile;
 use alloc::vec::Vec;
 use core::ffi::CStr;
@@ -27,6 +28,7 @@ use relive_sys::linux::syscall::number::{
 };
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_sys::sync::lock::Lock;
+use relive_trace::control::flight::Obstacle;
 use relive_trace::opened::HEAD_BYTES;
 use relive_trace::saved_process::{self, Head, Item, Process};
 use relive_trace::schedule::Mark;
@@ -57,37 +59,58 @@ fn registers(task: &Task) -> Context {
     unsafe { (context as *const Context).read_volatile() }
 }
 
-/// Whether the thread would come to its present state again if it started from its registers.
-fn can_restart(task: &Task) -> bool {
-    if task.state.is_process.get() || task.thread().vfork.is_running() {
-        return false;
+/// Checks that the thread would come to its present state again if it started from its registers. The error is `None` if
+/// that state will soon be over.
+fn check_restart(task: &Task) -> Result<(), Option<Obstacle>> {
+    if task.state.is_process.get() {
+        return Err(Some(Obstacle::SharingChild));
     }
-    let Place::Call { anchors } = task.place.get() else { return true };
+    if task.thread().vfork.is_running() {
+        return Err(None);
+    }
+    let Place::Call { anchors } = task.place.get() else { return Ok(()) };
     let (number, [_, operation, ..]) = direct::system_call_at(&registers(task));
     match number as u32 as usize {
-        CLONE | CLONE3 | FORK | VFORK | EXECVE | EXECVEAT | EXIT_GROUP | MMAP | SHMAT => false,
+        CLONE | CLONE3 | FORK | VFORK | EXECVE | EXECVEAT | EXIT_GROUP | MMAP | SHMAT => Err(None),
         FUTEX => match operation as u32 as usize & !(PRIVATE_FLAG | CLOCK_REALTIME) {
-            LOCK_PI | LOCK_PI2 => false,
             // Its first wait is a plain one.
-            WAIT_REQUEUE_PI => anchors == task.thread().serial.anchors(),
-            _ => true,
+            WAIT_REQUEUE_PI if anchors == task.thread().serial.anchors() => Ok(()),
+            LOCK_PI | LOCK_PI2 | WAIT_REQUEUE_PI => Err(Some(Obstacle::InheritingWait)),
+            _ => Ok(()),
         },
-        _ => true,
+        _ => Ok(()),
     }
+}
+
+fn check_state() -> Result<(), Option<Obstacle>> {
+    // In a new fork child the other tasks are still those of the parent.
+    check_restart(Task::current())?;
+    if suspension::has_parent() { Err(None) } else { Task::live().try_for_each(check_restart) }
 }
 
 /// Whether the process is in a state that a snapshot can hold.
 pub(crate) fn can_take() -> bool {
-    // In a new fork child the other tasks are still those of the parent.
-    can_restart(Task::current()) && !suspension::has_parent() && Task::live().all(can_restart)
+    check_state().is_ok()
 }
 
-/// Takes the snapshot. A recording then goes on in a new segment.
+/// Takes the snapshot if it can. A recording then goes on in a new segment.
 pub(crate) fn take(mark: Mark) -> Option<()> {
+    let flight = &control::control_block().flight;
+    if let Err(obstacle) = check_state() {
+        flight.meet(obstacle?);
+        return None;
+    }
+    // The present segment still has room, and a new one would get none.
+    if control::is_launcher_stalled() {
+        return None;
+    }
     let mask = syscall::block_signals();
     Task::current().thread().serial.key_rights.set(protection_keys::rights());
     let taken = protection_keys::with_all_rights(|| take_with_signals_blocked(mark));
     syscall::set_signal_mask(mask);
+    if taken.is_none() && !chunk::has_stopped() {
+        flight.meet(Obstacle::Files);
+    }
     taken
 }
 
@@ -96,7 +119,7 @@ fn take_with_signals_blocked(mark: Mark) -> Option<()> {
     tasks.sort_unstable_by_key(|task| task.thread().index.get());
     let image = control::process();
     let index = if is_replay() { image } else { control::control_block().next_process.fetch_add(1, Relaxed) };
-    let mut file = SnapshotFile::create(index, Head { image, mark, description: 0 })?;
+    let mut file = SnapshotFile::create(index, Head { image, mark, ..Head::default() })?;
     save_process(&mut file);
     for task in &tasks {
         save_thread(&mut file, task);
@@ -191,11 +214,8 @@ fn save_thread(file: &mut SnapshotFile, task: &Task) {
 }
 
 /// Called when the process begins to exit or to die.
-pub(super) fn process_ends(has_failed: bool, has_crashed: bool) {
+pub(super) fn process_ends(has_failed: bool) {
     let has_cuts = control::takes_snapshots() && !is_replay();
     marks::process_ends(has_cuts && (has_failed || parent_pid() == 0));
     writer::reap(true);
-    if has_cuts && has_crashed {
-        control::control_block().flight.crashes.fetch_add(1, Relaxed);
-    }
 }

@@ -5,6 +5,7 @@
 use super::Image;
 use super::actions::{Actions, AlternateStack};
 use super::cloning::Request;
+use super::crashes::Handler;
 use super::futex::inheritance::Waiting;
 use super::seccomp::Filter;
 use super::snapshot::restore::SavedThread;
@@ -97,6 +98,8 @@ pub(super) struct Task {
     pub(super) waiting: Cell<Option<Waiting>>,
     /// In a recording, its process if that is not this one.
     pub(super) sharer: Cell<Option<&'static Sharer>>,
+    /// Under `--keep-last`, the handler of a crash signal that it runs.
+    pub(super) crash_handler: Cell<Option<Handler>>,
     next: *mut Task,
 }
 
@@ -129,6 +132,7 @@ impl Task {
                 thread: Cell::default(),
                 waiting,
                 sharer,
+                crash_handler: Cell::new(None),
                 next,
             });
             Some(&*place)

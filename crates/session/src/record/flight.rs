@@ -8,8 +8,8 @@ use super::RecordOptions;
 use cuts::Cuts;
 use relive_service::control_block::ControlBlock;
 use relive_store::cutting::CutError;
-use relive_store::ring::Ring;
-use relive_trace::control::flight::START_TIME;
+use relive_store::ring::{Ring, Stale};
+use relive_trace::control::flight::{Obstacle, START_TIME};
 use relive_trace::manifest::SyscallLevel;
 use saving::Saver;
 pub use saving::create_beside;
@@ -40,6 +40,10 @@ pub struct FlightOptions {
 pub enum Incident {
     /// One of the processes has crashed.
     Crash,
+    /// One has handled a crash signal, and failed soon afterwards.
+    LateFailure,
+    /// The process with this id has entered its handler of a crash signal long ago, and was not seen to leave it.
+    SlowHandler(u32),
     /// All threads of the process with this id wait for each other.
     Deadlock(u32),
 }
@@ -48,7 +52,17 @@ pub enum Incident {
 #[derive(Debug)]
 pub enum Notice {
     /// The ring was saved in this folder, or could not be.
-    Saved(Incident, Result<PathBuf, CutError>),
+    Saved(Incident, Result<(PathBuf, Option<Stale>), CutError>),
+    /// The ring was not saved, because this many earlier traces are beside it.
+    TooMany(Incident, usize),
+    /// A process has crashed while it was not recorded.
+    UnrecordedCrash,
+    /// A gap has begun, for this [reason](relive_trace::layout::stop).
+    Interrupted(u32),
+    /// A cut after the gap has its snapshots.
+    Resumed,
+    /// A snapshot has met this obstacle for the first time.
+    Obstacle(Obstacle),
     /// Several cuts in a row have failed, so the ring grows.
     SnapshotsFail,
 }
@@ -77,17 +91,22 @@ impl Timer {
         let (stop, stopped) = channel();
         let start = Instant::now();
         let body = move || {
+            let control = shared.control();
+            let now = || START_TIME + start.elapsed().as_micros() as u64;
             while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-                let now = START_TIME + start.elapsed().as_micros() as u64;
+                let now = now();
                 if let Some((cuts, saver)) = &mut keeper {
-                    saver.poll(shared.control());
-                    cuts.advance(shared.control(), now);
+                    saver.poll(control, now);
+                    cuts.advance(control, now);
                 }
-                shared.control().flight.now.store(now, SeqCst);
+                control.flight.now.store(now, SeqCst);
             }
-            if let Some((mut cuts, saver)) = keeper {
-                cuts.note_failure(shared.control());
-                saver.finish();
+            let Some((mut cuts, saver)) = keeper else { return };
+            cuts.take_reports(control);
+            saver.report_unrecorded(control);
+            while saver.is_saving() {
+                cuts.serve_request(control, now());
+                thread::sleep(interval);
             }
         };
         Ok(Some(Self { stop, thread: Some(thread::Builder::new().name("relive-marks".to_owned()).spawn(body)?) }))

@@ -1,5 +1,6 @@
 //! Reads the file into which a process has written a snapshot.
 
+use relive_trace::error::{Fault, ReadError};
 use relive_trace::saved_process::{Head, Item, Items, Progress, first_fault};
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
@@ -16,6 +17,20 @@ pub(crate) fn read_head(file: &File) -> Option<Head> {
     let mut words = Head::default().to_words();
     file.read_exact_at(words.as_flattened_mut(), 0).ok()?;
     Some(Head::from_words(words))
+}
+
+/// The error for a damaged snapshot.
+pub(crate) fn corrupt(path: &Path) -> ReadError {
+    ReadError { file: path.to_owned(), offset: None, problem: Fault::Checksum.into() }
+}
+
+/// Waits for the file's writer, and checks the file unless that has failed.
+pub(crate) fn verify(path: &Path) -> Result<(), ReadError> {
+    let Ok(file) = File::open(path) else { return Ok(()) };
+    let _ = file.lock_shared();
+    let Some(head) = read_head(&file).filter(|head| head.description != 0 || head.checksum != 0) else { return Ok(()) };
+    let found = head.checksum_with(&mut vec![0; 1 << 16], &|into, offset| file.read_at(into, offset).ok());
+    if found == Some(head.checksum) { Ok(()) } else { Err(corrupt(path)) }
 }
 
 /// A complete snapshot.

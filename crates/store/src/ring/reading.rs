@@ -1,7 +1,7 @@
 //! Reads the segments of a ring, and groups them by process image.
 
 use super::{Cut, Ring};
-use crate::cutting::{CutError, Image, Segment, SnapshotFile, read_head, snapshot_path};
+use crate::cutting::{CutError, Image, Segment, SnapshotFile, corrupt, read_head, snapshot_path};
 use crate::data_file;
 use crate::saved_files::opened_files;
 use relive_host::procfs;
@@ -28,7 +28,8 @@ impl Ring {
     }
 
     /// The segments from the cut `first` on. If processes may still run, those that begin at the time `end` are left out.
-    pub(super) fn images(&self, first: &Cut, end: Option<u64>) -> Result<Vec<Image>, CutError> {
+    /// If the trace `has_gap`, it ends there, and what they write meanwhile does not matter.
+    pub(super) fn images(&self, first: &Cut, end: Option<u64>, has_gap: bool) -> Result<Vec<Image>, CutError> {
         let mut images = BTreeMap::<u32, Image>::new();
         let mut going_on = BTreeSet::new();
         // The index and the checksum of each image's last segment.
@@ -43,6 +44,9 @@ impl Ring {
             } else if index >= first.first_segment
                 && let Some(file) = read_segment(&path, head.is_some())?
             {
+                if head.is_none() && file.threads.iter().any(|thread| thread.restored_at().is_some()) {
+                    return Err(corrupt(&snapshot_path(&self.folder, index)).into());
+                }
                 last.insert(number, (index, file.checksum));
                 self.add(&mut images, number, file)?;
             }
@@ -53,7 +57,7 @@ impl Ring {
         for (number, image) in &mut images {
             image.opened = opened.remove(number).or(image.opened.take());
             let process = &mut image.process;
-            if end.is_none() || process.end != End::Live || process.fatal_signal.is_some() {
+            if end.is_none() || has_gap || process.end != End::Live || process.fatal_signal.is_some() {
                 continue;
             }
             let (index, sum) = last[number];
@@ -81,6 +85,10 @@ impl Ring {
             segments: Vec::new(),
         };
         let image = images.entry(number).or_insert_with(new);
+        // A recorder that was killed may not have listed this gap.
+        if !image.segments.is_empty() && matches!(image.process.end, End::Stopped { .. }) {
+            return Ok(());
+        }
         image.process = process;
         let snapshot = SnapshotFile::open(&snapshot_path(&self.folder, index))?;
         for item in snapshot.iter().flat_map(SnapshotFile::items) {

@@ -144,6 +144,7 @@ codes!(Item {
     13 => Arguments(words),
     14 => Keys(set),
     15 => Key(span, protection, key),
+    16 => Sealed(span),
 });
 
 impl<'a> Field<'a> for Mapping<'a> {
@@ -217,7 +218,7 @@ pub fn first_fault(description: &[u8], file_bytes: u64) -> Option<usize> {
             Item::Filter(code) => has_thread && code.len().is_multiple_of(8),
             Item::Action(signal, _) => (1..=64).contains(&signal),
             Item::Output(_, output) => matches!(output, 1 | 2),
-            Item::Attachment(span) | Item::Advice(span, _) | Item::Key(span, ..) => is_valid(span),
+            Item::Attachment(span) | Item::Advice(span, _) | Item::Key(span, ..) | Item::Sealed(span) => is_valid(span),
             Item::Mapping(Mapping { span, protection, offset, backing }) => {
                 mapped = span;
                 let has_file = if let Backing::Binary(_, path) = backing { is_path(path) } else { true };

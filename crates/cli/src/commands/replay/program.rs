@@ -15,7 +15,7 @@ use relive_session::replay::divergence::Report;
 use relive_session::replay::{Ending, NonFatalDivergences, Replayed, Replayer};
 use relive_store::process_tree;
 use relive_trace::layout::fatal::is_crash_signal;
-use relive_trace::manifest::State;
+use relive_trace::manifest::{self, State};
 use relive_trace::recording::Recording;
 use rustix::io::Errno;
 use std::hash::{DefaultHasher, Hasher};
@@ -229,7 +229,14 @@ fn conclude(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {
         }
         return OWN_FAILURE;
     }
-    status
+    match replayer.recording().manifest.dropped_outcome {
+        _ if status == OWN_FAILURE => status,
+        None => status,
+        Some(manifest::Outcome::Exited(code)) => code,
+        // The replay has not repeated that crash.
+        Some(manifest::Outcome::Killed(signal)) if is_crash_signal(signal.into()) => OWN_FAILURE,
+        Some(manifest::Outcome::Killed(signal)) => exit::of_signal(signal.into()),
+    }
 }
 
 fn report_ending(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {

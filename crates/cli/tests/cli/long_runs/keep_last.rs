@@ -81,6 +81,7 @@ fn a_failed_snapshot_does_not_harm_the_program() {
         || std::fs::read_to_string(site.path("t/ring/cuts.json")).unwrap_or_default().matches("true").count();
     assert!(recorder.wait_until(LIMIT, |_| failures() > 2 && ring_start(&site).is_some()));
     let recorded = stop(&site, recorder).expect_code(3);
+    assert_eq!(recorded.stderr.matches("cannot take snapshots").count(), 1, "{}", recorded.stderr);
     assert_eq!(site.run("relive replay t").expect_code(3).text(), recorded.text());
 }
 

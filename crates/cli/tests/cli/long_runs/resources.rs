@@ -1,9 +1,9 @@
 //! Tests that the code cache, the memory and the disk suffice for a long run.
 
-use super::{built, expect};
+use super::{built, expect, stop};
 use relive_testing::needs;
-use relive_testing::site::{Site, messages};
-use relive_testing::timed::TOOL_FAILED;
+use relive_testing::site::{LIMIT, Site, messages};
+use relive_testing::timed::{self, Running, TOOL_FAILED};
 
 fn expect_whole_run(site: &Site, words: &str, output: &str) {
     for command in [&format!("rm -rf t; relive record -q -o t {words}"), "relive replay t"] {
@@ -69,4 +69,42 @@ fn a_long_replay_shows_its_progress_on_a_terminal() {
     );
     site.run("TERM=xterm script -qfc 'sh slow' screen").expect_code(0);
     assert_eq!(site.run("cat out").stdout, recorded.stdout);
+}
+
+/// What is measured of a process: its name, the command, and by how much it may vary.
+const USAGE: [(&str, &str, u64); 5] = [
+    ("mappings", "wc -l <maps", 8),
+    ("descriptors", "ls fd | wc -l", 4),
+    ("KiB of address space", "grep VmSize status | tr -dc 0-9", 200 << 10),
+    ("KiB of memory", "grep RssAnon status | tr -dc 0-9", 512),
+    ("KiB of disk", "du -sk cwd/t 2>/dev/null | cut -f1", 8 << 10),
+];
+
+/// The [`USAGE`] of the recorder and of its only process, once that has taken so many `snapshots`.
+fn usage_after(site: &Site, recorder: &mut Running, snapshots: u64) -> Vec<u64> {
+    let taken = || {
+        let cuts: serde_json::Value =
+            serde_json::from_slice(&std::fs::read(site.path("t/ring/cuts.json")).ok()?).ok()?;
+        cuts[0]["first_segment"].as_u64()
+    };
+    assert!(recorder.wait_until(3 * LIMIT, |_| taken() > Some(snapshots)));
+    let measure = |pid| {
+        USAGE.map(|(_, command, _)| {
+            site.run(&format!("cd /proc/{pid}; {command}")).text().trim().parse::<u64>().unwrap()
+        })
+    };
+    [recorder.pid(), timed::children(recorder.pid())[0]].map(measure).concat()
+}
+
+#[test(full)]
+fn many_snapshots_leave_nothing_behind() {
+    let site = built("steps");
+    let mut recorder = site.start("exec relive record --keep-last 2ms -o t ./steps exit");
+    let before = usage_after(&site, &mut recorder, 20);
+    let after = usage_after(&site, &mut recorder, if relive_testing::long() { 2020 } else { 220 });
+    stop(&site, recorder).expect_code(3);
+    for ((before, after), (name, _, margin)) in before.into_iter().zip(after).zip(USAGE.iter().cycle()) {
+        assert!(after <= before + margin, "{before} {name}, and then {after}");
+    }
+    site.run("relive replay t").expect_code(3);
 }

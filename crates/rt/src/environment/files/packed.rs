@@ -40,7 +40,8 @@ pub(crate) fn record_opened(opened: &Opened) {
         syscall::close(fd);
         done
     });
-    if !written {
+    // The snapshot that ends a gap has the list too.
+    if !written && !crate::stream::gap::is_open() {
         log::line(format_args!("the trace can't be packed: could not write the list of the program's binaries"));
     }
 }

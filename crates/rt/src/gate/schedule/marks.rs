@@ -7,7 +7,8 @@
 use super::{debugger, log, position, queue, restoring};
 use crate::state::control::{self, Mode};
 use crate::state::slow_path;
-use crate::state::thread::Thread;
+use crate::state::thread::{self, Thread};
+use crate::stream::gap::{self, SEEN};
 use crate::stream::{chunk, writer};
 use crate::upcalls;
 use alloc::vec::Vec;
@@ -25,8 +26,6 @@ const CLOCK_MARGIN: u64 = 16;
 /// The bits of an entry of [`Flight::inherited`] that hold the time. The others tell whose it is.
 const TIME_MASK: u64 = (1 << 48) - 1;
 
-/// The time of the last mark of this process, or of the one that it comes from. The largest value means no more marks.
-static SEEN: AtomicU64 = AtomicU64::new(u64::MAX);
 /// An upper bound of the debugger's clock, which counts the ticks and the preemptions of all threads.
 static CLOCK: AtomicU64 = AtomicU64::new(0);
 
@@ -97,7 +96,7 @@ pub(super) fn before_run(thread: &Thread) {
 
 #[cold]
 fn log_mark(thread: &Thread) {
-    if chunk::has_stopped() {
+    if chunk::has_stopped() && !gap::is_open() {
         return SEEN.store(u64::MAX, Relaxed);
     }
     // The launcher publishes a cut before its time.
@@ -117,17 +116,19 @@ fn log_mark(thread: &Thread) {
     }
     // A snapshot has no store buffers, and `relive trim` may take one at any mark.
     super::store_buffer::drain(None);
+    // A gap that opens during the snapshot begins at this mark.
+    SEEN.store(mark.time, Relaxed);
     if mark.is_at(cut) {
         take_snapshot(mark);
     }
     log::append(thread, Entry::Mark(mark));
-    SEEN.store(mark.time, Relaxed);
+    gap::report();
     count(CLOCK_MARGIN);
     flight().last_mark.fetch_max(mark.time, Relaxed);
 }
 
 fn take_snapshot(mark: Mark) {
-    if !upcalls::can_take_snapshot() || upcalls::take_snapshot(mark).is_none() {
+    if upcalls::take_snapshot(mark).is_none() {
         flight().fail(mark.since);
     }
 }
@@ -180,11 +181,17 @@ pub(crate) fn progress_of(thread: &Thread) -> Progress {
 pub(crate) fn begin_segment(threads: &[&Thread], file: u32) -> Option<()> {
     control::change_file(file).then_some(())?;
     let headers: Vec<_> = threads.iter().map(|thread| writer::end_segment(thread)).collect();
+    thread::forget_chunks_except(threads);
     // SAFETY: the other threads wait for their runs.
     unsafe { chunk::start_file(threads[0].index.get()) };
     for (thread, last) in threads.iter().zip(&headers) {
         writer::begin_segment(thread, last);
         thread.serial.recording.log.restart();
     }
-    Some(())
+    if gap::is_open() {
+        // Other processes can depend on this run through the shared domain, or else only through the kernel.
+        let kernel_clock = if queue::is_shared() { 0 } else { control::control_block().kernel_clock.load(SeqCst) };
+        flight().note_gap_clock(queue::domain().clock.load(Relaxed).max(kernel_clock));
+    }
+    (!chunk::has_stopped()).then_some(())
 }

@@ -74,6 +74,17 @@ pub fn each(mut visit: impl FnMut(Peer<'_>) -> bool) {
     }
 }
 
+/// Takes the chunks from the threads that have ended, because another file will be mapped there. The `live` ones are
+/// sorted by index.
+pub(crate) fn forget_chunks_except(live: &[&Thread]) {
+    each(|peer| {
+        if live.binary_search_by_key(&peer.index(), |thread| thread.index.get()).is_err() {
+            peer.0.header.set(core::ptr::null_mut());
+        }
+        true
+    });
+}
+
 /// Applies `read` to the thread with this index, if it is registered.
 fn of_index<R>(index: u32, read: impl Fn(Peer<'_>) -> R) -> Option<R> {
     let mut found = None;

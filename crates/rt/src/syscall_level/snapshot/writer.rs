@@ -12,6 +12,7 @@ use core::sync::atomic::{AtomicBool, AtomicU32};
 use relive_sys::linux::constants::neg_errno::EINTR;
 use relive_sys::linux::syscall::number::{CLONE, CLOSE_RANGE, EXECVE, EXECVEAT, SETPGID, WAIT4, WAITID};
 use relive_sys::linux::syscall::{self, syscall6};
+use relive_trace::control::flight::Obstacle;
 
 /// `__WCLONE` and `__WALL`.
 const WCLONE: usize = 1 << 31;
@@ -109,5 +110,8 @@ fn run_fork(mut file: SnapshotFile, is_forking: &AtomicU32) -> ! {
     if let Ok(fd) = u32::try_from(syscall::open(b"/proc/self/oom_score_adj\0", syscall::O_WRONLY)) {
         syscall::write(fd, b"1000");
     }
-    syscall::exit_group(write(&mut file).is_none().into())
+    if write(&mut file).is_none() {
+        control::control_block().flight.meet(Obstacle::Files);
+    }
+    syscall::exit_group(0)
 }
