@@ -5,6 +5,7 @@
 //! trace. For programs, libraries and other large files, the record only names the file or its saved copy.
 
 mod address_space;
+mod advice;
 pub(super) mod changes;
 mod copies;
 pub mod heap;
@@ -95,9 +96,7 @@ pub(super) unsafe fn handle(thread: &Thread, number: usize, arguments: &[usize; 
     }
     if number == MADVISE {
         // SAFETY: guaranteed by the caller.
-        let result = unsafe { changes::advise(thread, arguments) };
-        sources::follow(number, arguments, result);
-        return result;
+        return unsafe { advice::advise(thread, arguments) };
     }
     if !matches!(number, MMAP | MUNMAP | BRK | MREMAP) {
         // These calls choose no address. A file mapping, limited by the file's access mode, is anonymous memory in
@@ -111,10 +110,10 @@ pub(super) unsafe fn handle(thread: &Thread, number: usize, arguments: &[usize; 
             } else {
                 writer::append_syscall(thread, number, result, &|_| {});
             }
+            sources::follow(number, arguments, result);
             if matches!(number, MPROTECT | PKEY_MPROTECT) && result == 0 {
                 let range = arguments[0]..arguments[0].saturating_add(arguments[1]);
                 jit::protection_changed(&range, arguments[2]);
-                sources::follow(number, arguments, result);
                 if control::mode() == Mode::Record && arguments[2] & PROT_WRITE != 0 {
                     copies::hold(&mut space()).may_be_written(&range);
                 }
@@ -193,6 +192,8 @@ unsafe fn record(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isiz
         if !grown_shared.is_empty() {
             let part = copies::hold_shared(&mut space).within(&grown_shared).next();
             part.inspect(|part| shared_files::grown::record(thread, &mut space, part));
+        } else if number == MREMAP && result > 0 && grown.is_empty() {
+            changes::record_regrown(thread, arguments, result as usize);
         }
         changes::record_range(thread, grown);
         result
@@ -279,7 +280,7 @@ unsafe fn record_file(
         && let Some(name) = syscall::path_of(fd, &mut path)
         && let Some(stat) = syscall::file_stat(fd)
     {
-        if writer::is_recorded(thread) {
+        if writer::may_record(thread) {
             packed::save_binary(name, fd, &stat);
         }
         let (tag, identity) = ([NAMED], stat.version());

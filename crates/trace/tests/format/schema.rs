@@ -101,6 +101,7 @@ fn the_codes_are_as_published() {
         (stop::DESCRIPTORS, "descriptors"),
         (stop::NO_MEMORY, "no memory"),
         (stop::INTERNAL_ERROR, "internal error"),
+        (stop::STALLED, "stalled"),
     ];
     assert_eq!(codes("Reasons to stop"), own(&stops));
 }

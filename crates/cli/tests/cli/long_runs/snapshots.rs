@@ -1,6 +1,8 @@
 //! Tests `relive trim`, and the commands that read a trace with snapshots.
 
 use super::{built, expect, expect_end, gdb, start, stop};
+use relive_host::procfs;
+use relive_store::ring::Ring;
 use relive_testing::site::{LIMIT, Site};
 use relive_testing::timed::TOOL_FAILED;
 
@@ -21,7 +23,13 @@ fn each_command_says_when_its_answer_precedes_the_first_snapshot() {
 #[test(full)]
 fn gdb_begins_at_the_last_snapshot_and_goes_back_beyond_it() {
     let site = built("steps");
-    let recorded = stop(&site, start(&site, "./steps late"));
+    let mut recorder = start(&site, "./steps late");
+    // A program that ends just after a cut leaves only one snapshot, unless the ring is held.
+    let held = Ring::of(&site.path("t")).hold().unwrap();
+    site.run("relive save t && touch stop").expect_code(0);
+    assert!(recorder.wait_until(LIMIT, |recorder| procfs::descendants(recorder.pid(), &[]).is_empty()));
+    drop(held);
+    let recorded = recorder.wait(LIMIT);
     let manifest = site.json("cat t/manifest.json");
     assert!(manifest["snapshots"].as_array().unwrap().len() > 1, "{manifest}");
     let first = site.run("relive replay t").text().lines().nth(1).unwrap().to_owned();
@@ -69,4 +77,40 @@ fn protection_keys_and_the_rights_of_each_thread_are_restored() {
     site.run("relive trim --keep-last 30ms t -o short").expect_code(0);
     expect_end(&site, "t", &recorded);
     expect_end(&site, "short", &recorded);
+}
+
+#[test]
+fn each_kind_of_mapping_is_restored() {
+    let site = built("mappings");
+    let recorded = stop(&site, start(&site, "./mappings")).expect_code(0);
+    let expected = "segment 7\nsecret 7\nswapped 7\nregrown 7\nafter a guard 7\nafter a hole 7\n";
+    let replayed = expect(&site, "relive replay t", &[expected]).expect_code(0);
+    assert_eq!(format!("ready\n{}", replayed.text()), recorded.text());
+}
+
+#[test]
+fn advice_ends_at_a_locked_page_in_a_replay_too() {
+    let site = built("locked");
+    for command in [
+        "./locked",
+        "relive record ./locked",
+        "relive replay",
+        "relive record --level syscall ./locked",
+        "relive replay",
+    ] {
+        assert_eq!(site.run(command).expect_code(0).text(), "-1: 7 7 7\n-1: 0 7 7\n", "{command}");
+    }
+}
+
+#[test(full)]
+fn the_snapshots_of_a_killed_recorder_are_verified() {
+    let site = built("steps");
+    let recorder = start(&site, "./steps balance=1000");
+    recorder.kill_group();
+    recorder.wait(LIMIT);
+    for damage in ["LC_ALL=C sed -i s/balance=1000/balance=9000/", "truncate -s -1"] {
+        site.run(&format!("rm -rf copy; cp -a t copy; {damage} copy/ring/*.snapshot")).expect_code(0);
+        expect(&site, "relive replay copy", &[".snapshot", "corrupt"]).expect_code(TOOL_FAILED);
+    }
+    site.run("relive replay t").expect_code(0);
 }

@@ -14,18 +14,17 @@ use crate::environment::files::proc_exe;
 use crate::gate::record;
 use crate::gate::replay::{self, syscalls as replayed};
 use crate::state::checked_memory::read;
-use crate::state::control::{self, Mode};
 use crate::state::object_clock::{Internal, internal};
 use crate::state::thread::Thread;
+use crate::state::{control, shared_mappings};
 use crate::stream::writer;
 use core::ops::Range;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use relive_order::Kind;
 use relive_patch::breakpoint;
-use relive_patch::syscalls::program_call;
 use relive_sys::linux::constants::PAGE;
-use relive_sys::linux::syscall;
-use relive_sys::linux::syscall::number::{CLOSE, CLOSE_RANGE, DUP2, DUP3, MADVISE};
+use relive_sys::linux::syscall::number::{CLOSE, CLOSE_RANGE, DUP2, DUP3};
+use relive_sys::linux::{maps, syscall};
 use relive_trace::record::CHANGED;
 
 /// The most bytes in one record.
@@ -104,6 +103,24 @@ pub(super) fn record_range(thread: &Thread, range: Range<usize>) {
     }
 }
 
+/// Records the pages that `mremap` has added to anonymous shared memory, which is now at `address`. The kernel keeps them
+/// while they are not mapped, but a snapshot does not.
+#[inline(never)] // Keeps its buffers out of the stack frame of every system call.
+pub(super) fn record_regrown(thread: &Thread, &[_, had, wanted, ..]: &[usize; 6], address: usize) {
+    let is_wanted = had < wanted && control::logs_marks() && shared_mappings::has_shared_memory();
+    // The table saves `realloc` a look at the kernel's list.
+    if !is_wanted || !shared_mappings::is_process_shared(address) {
+        return;
+    }
+    let mut is_shared = false;
+    maps::each_with_rights(|range, rights, _| {
+        is_shared |= range.contains(&address) && matches!(rights, [_, b'w', _, b's'])
+    });
+    if is_shared {
+        record_range(thread, pages(address, had).end..pages(address, wanted).end);
+    }
+}
+
 /// The start of the first page in `range` that cannot be read, or the end of the range.
 pub(super) fn readable_end(range: &Range<usize>) -> usize {
     (range.start & !(PAGE - 1)..range.end).step_by(PAGE).find(|&page| !read(page, &mut [0])).unwrap_or(range.end)
@@ -136,37 +153,4 @@ fn replay_next() {
     }
     filler.finish(CHANGED.into());
     replay::leave(Kind::LibcCall, &[internal(Internal::Memory)], false);
-}
-
-/// Records or replays `madvise`. A record with one byte of data tells replay to skip the call, which would zero the
-/// copy of a file.
-///
-/// # Safety
-/// The arguments must be valid for the system call.
-pub(super) unsafe fn advise(thread: &Thread, arguments: &[usize; 6]) -> isize {
-    /// `MADV_DONTNEED`, `MADV_FREE`, `MADV_DONTNEED_LOCKED`
-    const DROPS: [u32; 4] = [4, 8, 24, GUARD_REMOVE];
-    /// The file shows through again after this, which a replay cannot skip.
-    const GUARD_REMOVE: u32 = 103;
-    // SAFETY: guaranteed by the caller.
-    let make = || unsafe { program_call::program_syscall(MADVISE, arguments) };
-    if control::mode() == Mode::Replay {
-        let taken = replayed::take(MADVISE);
-        if taken.bytes == 0 {
-            make();
-        }
-        replay_changes();
-        return taken.result;
-    }
-    let result = make();
-    let dropped = if DROPS.contains(&(arguments[2] as u32)) { pages(arguments[0], arguments[1]) } else { 0..0 };
-    let mut space = space();
-    let copies = copies::hold(&mut space);
-    let is_same = arguments[2] as u32 != GUARD_REMOVE && !dropped.is_empty() && copies.is_unwritten(&dropped);
-    // SAFETY: the recorded byte is a local variable.
-    unsafe { writer::append_single(thread, MADVISE, result, [(&raw const is_same).addr(), is_same.into()]) };
-    if !is_same {
-        copies.parts(&dropped).for_each(|part| record_range(thread, part));
-    }
-    result
 }

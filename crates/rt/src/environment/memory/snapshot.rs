@@ -1,20 +1,23 @@
 //! Stores the program's address space in a snapshot: its mappings, and the pages that a replay cannot get elsewhere.
 
+mod contents;
 pub(crate) mod restore;
 
 use super::sources::{self, Source};
 use super::{main_stack, shared_files, space, sysv_shm};
+use crate::state::control;
 use crate::state::shared_mappings::{self, SLOT_BYTES};
-use crate::state::{checked_memory, control};
 use crate::stream::snapshot_file::SnapshotFile;
 use alloc::vec::Vec;
+use contents::{bytes_in_file, save_all, save_used};
 use core::ops::Range;
 use core::sync::atomic::Ordering::{Relaxed, SeqCst};
 use relive_sys::image::address_map::{EMULATED_VDSO, OWN, SCRATCH, STACK_END};
-use relive_sys::linux::constants::{PAGE, PROT_READ};
+use relive_sys::linux::constants::PROT_READ;
 use relive_sys::linux::maps::described::{self, Described};
 use relive_sys::linux::syscall::number::MPROTECT;
 use relive_sys::linux::syscall::{RUNTIME_AREA, combine_key, syscall6};
+use relive_trace::control::flight::Obstacle;
 use relive_trace::saved_process::{Backing, Item, Mapping, Process};
 use relive_trace::schedule::Mark;
 
@@ -65,6 +68,9 @@ pub(crate) fn save_changing(file: &mut SnapshotFile) -> Option<()> {
     space().attached.all().for_each(|range| file.add(&Item::Attachment(range.into())));
     for (range, advice) in sources::advice() {
         file.add(&Item::Advice(range.into(), advice));
+    }
+    for range in sources::seals() {
+        file.add(&Item::Sealed(range.into()));
     }
     mappings(false)?.iter().filter(|found| !is_frozen_by_fork(found)).try_for_each(|found| save(file, found))
 }
@@ -117,11 +123,7 @@ fn save(file: &mut SnapshotFile, found: &Described) -> Option<()> {
         return Some(());
     }
     with_protection(&found.range, found.protection, PROT_READ, || {
-        if is_anonymous {
-            save_used(file, found, found.range.end)
-        } else {
-            file.add_pages(found.range.clone()).map(drop)
-        }
+        if is_anonymous { save_used(file, found, found.range.end) } else { save_all(file, found.range.clone()) }
     })
 }
 
@@ -131,13 +133,19 @@ fn save_shared(file: &mut SnapshotFile, found: &Described, source: Option<&Sourc
     let of_identity = |identity: [u64; 2]| [shared_files::key(identity), identity[1]];
     let names = match source {
         Some(&Source::Shared(identity)) => of_identity(identity),
-        _ if found.name.starts_with(SEGMENT) => of_identity(sysv_shm::identity(found.inode as usize)),
+        _ if found.name.starts_with(SEGMENT) => {
+            sysv_shm::note_stored(found.inode as usize);
+            of_identity(sysv_shm::identity(found.inode as usize))
+        }
         _ if found.name.starts_with(POOL) => {
             let slot = control::control_block().files.get((found.offset / SLOT_BYTES) as usize)?;
             [slot.key.load(SeqCst), slot.inode.load(SeqCst)]
         }
         _ => of_identity([NO_DEVICE, found.inode]),
     };
+    if sources::has_guard(&found.range) {
+        control::control_block().flight.meet(Obstacle::GuardedSharedMemory);
+    }
     let offset = found.offset % SLOT_BYTES;
     let key = [offset, found.range.len() as u64].into_iter().fold(names[0], combine_key);
     let bytes = if is_stored_elsewhere(key, file.head.mark) { 0 } else { bytes_in_file(&found.range) };
@@ -152,19 +160,8 @@ fn save_shared(file: &mut SnapshotFile, found: &Described, source: Option<&Sourc
     if IN_MEMORY.iter().any(|name| found.name.starts_with(name)) {
         save_used(file, found, end)
     } else {
-        file.add_pages(found.range.start..end).map(drop)
+        save_all(file, found.range.start..end)
     }
-}
-
-/// The length of the part of a readable mapping that does not lie past the end of its file.
-fn bytes_in_file(range: &Range<usize>) -> usize {
-    let mut unknown = 0..range.len() / PAGE;
-    while !unknown.is_empty() {
-        let middle = unknown.start.midpoint(unknown.end);
-        let is_readable = checked_memory::read(range.start + middle * PAGE, &mut [0]);
-        unknown = if is_readable { middle + 1..unknown.end } else { unknown.start..middle };
-    }
-    unknown.start * PAGE
 }
 
 /// Whether other processes have stored the shared memory `key` for each cut that the snapshot at `mark` serves. If not, the
@@ -187,39 +184,4 @@ fn is_stored_elsewhere(key: u64, mark: Mark) -> bool {
     entry.since.store(if continues { since.min(mark.since) } else { mark.since }, Relaxed);
     entry.time.store(mark.time, Relaxed);
     false
-}
-
-fn is_swap_in_use() -> bool {
-    const SYSINFO: usize = 99;
-    /// The indices of `totalswap` and `freeswap`.
-    const SWAP: [usize; 2] = [8, 9];
-    let mut words = [0u64; 16];
-    // SAFETY: the buffer is larger than `struct sysinfo`.
-    let result = unsafe { syscall6(SYSINFO, words.as_mut_ptr().expose_provenance(), 0, 0, 0, 0, 0) };
-    result != 0 || words[SWAP[0]] != words[SWAP[1]]
-}
-
-/// Stores the pages up to `end` that were ever used, of a mapping that has no file on a disk.
-fn save_used(file: &mut SnapshotFile, found: &Described, end: usize) -> Option<()> {
-    const MINCORE: usize = 27;
-    const PAGES_AT_ONCE: usize = 4096;
-    // `pagemap` would show swapped pages too, but a process that has changed its user may not open it.
-    let may_be_swapped = found.details.map_or_else(is_swap_in_use, |details| details.has_swapped);
-    for mut start in (found.range.start..end).step_by(PAGES_AT_ONCE * PAGE) {
-        let bytes = (end - start).min(PAGES_AT_ONCE * PAGE);
-        let mut is_resident = [1u8; PAGES_AT_ONCE];
-        if !may_be_swapped {
-            // SAFETY: the buffer has a byte for each page. After a failure all pages count as used.
-            unsafe { syscall6(MINCORE, start, bytes, is_resident.as_mut_ptr().expose_provenance(), 0, 0, 0) };
-        }
-        for run in is_resident[..bytes / PAGE].chunk_by(|one, next| one == next) {
-            let run_end = start + run.len() * PAGE;
-            while run[0] & 1 != 0 && start < run_end {
-                // A page that cannot be read is a guard.
-                start = file.add_pages(start..run_end)? + PAGE;
-            }
-            start = run_end;
-        }
-    }
-    Some(())
 }

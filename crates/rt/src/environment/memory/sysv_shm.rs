@@ -2,7 +2,8 @@
 //! in the launcher's pool of shared files.
 //!
 //! `shmat` is also an event on the segment's clock, which all processes share. So the first attachment is known, and
-//! only that one stores the segment's contents: no recorded process can have written to it earlier.
+//! it stores the segment's contents: no recorded process can have written to it earlier. A later one stores them again if
+//! a trace that begins at a cut might lack them, because a snapshot has only the segments that are attached.
 
 use super::address_space::AddressSpace;
 use super::shared_files;
@@ -18,7 +19,7 @@ use crate::state::log;
 use crate::state::object_clock::{self, Internal, internal};
 use crate::state::shared_mappings::SLOT_BYTES;
 use crate::state::thread::Thread;
-use crate::stream::writer;
+use crate::stream::{gap, writer};
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_patch::syscalls::program_call;
@@ -76,6 +77,7 @@ struct Segment {
     bytes: usize,
     /// Whether the segment was ever attached. If not, it holds zeros.
     was_attached: bool,
+    is_attached: bool,
 }
 
 impl Segment {
@@ -84,11 +86,17 @@ impl Segment {
         /// `struct shmid64_ds`.
         const BYTES: usize = 48;
         const LAST: usize = 84;
+        /// That of `shm_nattch`.
+        const ATTACHMENTS: usize = 88;
         let mut status = [0u64; 14];
         // SAFETY: the buffer holds the 112 bytes of a `struct shmid64_ds`.
         let result = unsafe { syscall6(SHMCTL, id, IPC_STAT, status.as_mut_ptr().addr(), 0, 0, 0) };
         let last = (status[LAST / 8] >> (LAST % 8 * 8)) as u32;
-        (result >= 0).then_some(Self { bytes: status[BYTES / 8] as usize, was_attached: last != 0 })
+        (result >= 0).then_some(Self {
+            bytes: status[BYTES / 8] as usize,
+            was_attached: last != 0,
+            is_attached: status[ATTACHMENTS / 8] != 0,
+        })
     }
 }
 
@@ -131,11 +139,12 @@ unsafe fn attach(thread: &Thread, arguments: &[usize; 6]) -> isize {
                 id as u32
             ));
         }
-        record_attachment(thread, &mut space, id, &segment, result);
+        let is_stored = is_stored(id, &segment);
+        record_attachment(thread, &mut space, id, &segment, is_stored, result);
         record::shared_no_signals(&internal(Internal::Memory).clock, Kind::LibcCall);
         record::shared_no_signals(&sysv_ipc::cell(IpcKind::Segment, id).clock, Kind::LibcCall);
-        if let Some((_, slot, _)) = shared_files::claim_slot(identity(id)) {
-            slot.filled_until.fetch_max(1, Ordering::AcqRel);
+        if !is_stored {
+            note_stored(id);
         }
         object_clock::note_shared_mapping();
         // Replay holds the address-space lock until the segment's event is complete.
@@ -148,22 +157,47 @@ pub(super) fn identity(id: usize) -> [u64; 2] {
     [DEVICE, id as u32 as u64 + 1]
 }
 
-/// Records an attachment, with the segment's contents unless an earlier attachment has stored them.
+/// Notes in a recording that the trace has the present contents of a segment. Its slot holds the time of that.
+pub(super) fn note_stored(id: usize) {
+    if let Some((_, slot, _)) = shared_files::claim_slot(identity(id)) {
+        let now = control::control_block().flight.now.load(Ordering::SeqCst);
+        slot.filled_until.fetch_max(gap::SEEN.load(Ordering::Relaxed).min(now).max(1), Ordering::AcqRel);
+    }
+}
+
+/// Whether each replay that gets here has the contents of a segment.
+fn is_stored(id: usize, segment: &Segment) -> bool {
+    let flight = &control::control_block().flight;
+    // `relive trim` may cut at any mark.
+    let may_be_trimmed = control::logs_marks() && !control::takes_snapshots() && !segment.is_attached;
+    let cut = if may_be_trimmed { &flight.now } else { &flight.cut }.load(Ordering::SeqCst);
+    shared_files::claim_slot(identity(id))
+        .is_some_and(|(_, slot, _)| slot.filled_until.load(Ordering::Acquire) >= cut.max(1))
+}
+
+/// Records an attachment, with the segment's contents unless it `is_stored`.
 ///
 /// # Safety
 /// The segment must be attached at `result`.
 #[inline(never)]
-unsafe fn record_attachment(thread: &Thread, space: &mut AddressSpace, id: usize, segment: &Segment, result: isize) {
+unsafe fn record_attachment(
+    thread: &Thread,
+    space: &mut AddressSpace,
+    id: usize,
+    segment: &Segment,
+    is_stored: bool,
+    result: isize,
+) {
     let (address, bytes) = (result as usize, segment.bytes.next_multiple_of(PAGE));
     let slot = shared_files::claim_slot(identity(id))
         .filter(|_| bytes as u64 <= if segment.was_attached { memory::CONTENTS_MAX as u64 } else { SLOT_BYTES });
     let is_tracked = space.attached.add(address, bytes);
-    let Some((_, slot, _)) = slot.filter(|_| is_tracked) else {
+    if slot.is_none() || !is_tracked {
         // SAFETY: the record has no data.
         unsafe { writer::append_syscall(thread, SHMAT, result, &|_| {}) };
         return memory::refuse(thread, "more shared memory than a replay has room for");
-    };
-    let held = if segment.was_attached && slot.filled_until.load(Ordering::Acquire) == 0 {
+    }
+    let held = if segment.was_attached && !is_stored {
         // SAFETY: guaranteed by the caller.
         unsafe { end_of_data(address, bytes) }
     } else {

@@ -1,7 +1,7 @@
 //! Replaces what the starter has mapped by the address space of a snapshot.
 
 use super::super::replay::{MAP_NORESERVE, open_binary};
-use super::super::sources::{self, Source};
+use super::super::sources::{self, MSEAL, Source};
 use super::super::{main_stack, map_at, saved_data, shared_files, space};
 use super::{mappings, with_protection};
 use crate::environment::process::single_replay;
@@ -162,6 +162,15 @@ pub(crate) fn the_rest(items: Items<'_>) -> Option<()> {
             // SAFETY: the program has made this call.
             unsafe { program_call::program_syscall(MADVISE, &arguments) };
             sources::follow(MADVISE, &arguments, 0);
+        }
+    }
+    // A seal forbids some advice, so it comes last.
+    for item in items {
+        if let Item::Sealed(span) = item {
+            let arguments = [span.start as usize, span.bytes(), 0, 0, 0, 0];
+            // SAFETY: the program has made this call.
+            unsafe { program_call::program_syscall(MSEAL, &arguments) };
+            sources::follow(MSEAL, &arguments, 0);
         }
     }
     is_whole.then_some(())
