@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 pub const LIBRARY: &str = "libjvm.so";
 
 /// After this time the tool is killed, and the Java threads stay unknown.
-const TOOL_LIMIT: Duration = Duration::from_secs(180);
+const TOOL_LIMIT: Duration = Duration::from_mins(3);
 const TOOL_POLL: Duration = Duration::from_millis(20);
 
 pub(crate) use dump::frame;

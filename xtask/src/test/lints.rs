@@ -11,6 +11,7 @@ const PYTHON_SOURCE: [&str; 2] = ["crates/gdb/src/server/hide_runtime.py", "edit
 const PYTHON_FILES: &[&str] = &[
     "guests/hunt/test_sleep.py",
     "guests/debugger",
+    "guests/hangs",
     "guests/languages",
     "guests/mpi/workers.py",
     "guests/serial/threads.py",
