@@ -239,7 +239,11 @@ impl Ring {
         let manifest = Manifest::read(&self.trace)?;
         let before = self.cuts()?.last().map_or(0, |cut| cut.time);
         // After a cut, no process writes to its earlier segment.
-        private_folder::write(&self.folder.join(REQUEST), [])?;
+        match private_folder::write(&self.folder.join(REQUEST), []) {
+            // The recorder has taken the request already, or another save has just made one.
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists) => {}
+            written => written?,
+        }
         let mut end = None;
         for _ in 0..SAVE_ATTEMPTS {
             sleep(SAVE_POLL);
