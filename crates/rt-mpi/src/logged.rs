@@ -157,7 +157,7 @@ impl Logged {
             }
             Class::Start | Class::StartAll => self.awaited.iter().for_each(|&it| note(Op::MpiStart, 0, it, 0)),
             Class::Complete(..) => {
-                self.awaited.iter().for_each(|&it| note(Op::MpiAwait, 0, it, (it == call.library.request_null).into()))
+                self.awaited.iter().for_each(|&it| note(Op::MpiAwait, 0, it, (it == call.library.request_null).into()));
             }
             Class::Init | Class::Finalize if !call.target.entry.function.name.starts_with("Session") => {
                 note(Op::MpiCommunicator, call.library.comm_world, 0, 0);

@@ -114,7 +114,7 @@ pub(super) fn record_regrown(thread: &Thread, &[_, had, wanted, ..]: &[usize; 6]
     }
     let mut is_shared = false;
     maps::each_with_rights(|range, rights, _| {
-        is_shared |= range.contains(&address) && matches!(rights, [_, b'w', _, b's'])
+        is_shared |= range.contains(&address) && matches!(rights, [_, b'w', _, b's']);
     });
     if is_shared {
         record_range(thread, pages(address, had).end..pages(address, wanted).end);
