@@ -13,17 +13,10 @@ static void dot(void) {
     if (write(1, ".\n", 2) != 2) _exit(1);
 }
 
-// Gives the message of rank 1 a head start over one to itself. A replay does not pass these probes to the library.
-static void let_message_arrive(void) {
-    for (int round = 0, found; round < 20; round++) {
-        usleep(20000);
-        MPI_Iprobe(1, 9, WORLD, &found, MPI_STATUS_IGNORE);
-    }
-}
-
 static void first(const char *kind) {
     MPI_Request requests[2];
-    if (IS("sendrecv") || IS("pending")) let_message_arrive();
+    // The wildcard then takes the message of rank 1, and not the one to itself.
+    if (IS("sendrecv") || IS("pending")) MPI_Probe(1, 0, WORLD, MPI_STATUS_IGNORE);
     if (IS("pending") || IS("waitall") || IS("polls")) MPI_Irecv(in[0], LARGE, MPI_BYTE, MPI_ANY_SOURCE, 0, WORLD, &requests[0]);
     if (IS("waitall") || IS("polls")) MPI_Irecv(in[1], LARGE, MPI_BYTE, MPI_ANY_SOURCE, 0, WORLD, &requests[1]); // one too many
     dot();

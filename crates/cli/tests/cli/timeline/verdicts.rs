@@ -129,6 +129,15 @@ fn a_python_test_that_gives_up_shows_its_deadlock() {
     expect_parts(&report, &["cycle: thread 0.0", &at("threads.py", "stuck")]);
 }
 
+#[test(full)]
+fn the_replay_of_a_saved_server_leaves_its_waits_to_locks() {
+    let site = hanging("threads.py");
+    let record = "relive record --keep-last 1h -o T -- $GUEST queue >out & until [ -s out ]; do sleep 0.05; done";
+    site.run(&format!("{record}; relive save T -o S; saved=$?; kill $!; wait; exit $saved")).expect_code(0);
+    let said = site.run("relive replay S").stderr;
+    assert!(said.contains("to see where its threads waited: relive locks ") && !said.contains("Blocked"), "{said}");
+}
+
 #[test(long)]
 fn a_java_thread_in_a_compiled_wait_holds_no_monitor() {
     let hunted = hanging("HotWait.java").run("relive hunt -n 1 --timeout 1h -- $GUEST").expect_code(66);
