@@ -76,6 +76,11 @@ fn a_recording_of_version_18_reads_as_ever() {
 }
 
 #[test]
+fn a_recording_of_version_19_reads_as_ever() {
+    check_environment("v19", 19);
+}
+
+#[test]
 fn a_recording_of_version_17_at_the_syscall_level_reads_as_ever() {
     check_environment("syscall17", 17);
     assert!(Recording::open(&Path::new(GOLDEN).join("syscall17")).unwrap().is_at_syscall_level(0));
