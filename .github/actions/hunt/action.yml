@@ -24,8 +24,8 @@ inputs:
     description: Patterns of the environment variables whose values stay out of the trace.
     default: "*TOKEN* *SECRET* *PASSWORD* *KEY*"
   name:
-    description: The name of the artifact, to which the shard is appended. By default it is unique, and begins with relive-hunt.
-    default: ""
+    description: The name of the artifact, to which the shard is appended. If that is taken, the artifact gets a unique name.
+    default: relive-hunt
 
 runs:
   using: composite
@@ -45,8 +45,16 @@ runs:
         RELIVE_HUNT_SHARD: ${{ inputs.shard }}
         RELIVE_HUNT_CPU: ${{ inputs.cpu }}
         RELIVE_HUNT_REDACT: ${{ inputs.redact }}
-    - if: failure() && steps.hunt.outputs.folder != ''
+    - id: upload
+      if: failure() && steps.hunt.outputs.folder != ''
+      uses: actions/upload-artifact@v4
+      # The upload fails if another job has used the name.
+      continue-on-error: true
+      with:
+        name: ${{ inputs.name }}-${{ inputs.shard }}
+        path: ${{ steps.hunt.outputs.folder }}
+    - if: failure() && steps.upload.outcome == 'failure'
       uses: actions/upload-artifact@v4
       with:
-        name: ${{ inputs.name || steps.hunt.outputs.name }}-${{ inputs.shard }}
+        name: ${{ steps.hunt.outputs.name }}-${{ inputs.shard }}
         path: ${{ steps.hunt.outputs.folder }}
