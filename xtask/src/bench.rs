@@ -101,6 +101,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
         Subject::Long | Subject::Mpi | Subject::Search | Subject::Serial | Subject::Debugger | Subject::Timeline => {
             setup::run()?;
         }
+        Subject::Hunt => setup::install_packages(&hunt::PACKAGES)?,
         _ => setup::bench()?,
     }
     let target = target_folder()?;
@@ -188,7 +189,7 @@ fn prepare(target: &Path, options: &Options) -> Result<Paths, Box<dyn Error>> {
     if options.relive.is_none() {
         run::step(&mut run::cargo(&["build", "--quiet", "--release", "--package", "relive"]))?;
     }
-    if matches!(options.subject, Subject::Library | Subject::Long | Subject::Mpi) {
+    if matches!(options.subject, Subject::Hunt | Subject::Library | Subject::Long | Subject::Mpi) {
         return Ok(paths);
     }
     let sources = run::root().join("workloads");

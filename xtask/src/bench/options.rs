@@ -2,11 +2,12 @@
 
 use super::{hunt, kernels, library, long, mpi, races, search, serial};
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// The help text.
 pub(super) const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only NAME]
-                         [--relive PATH]
+                         [--relive PATH] [--baseline PATH] [--time SECONDS] [--busy N]
                          [--debugger | --environment | --library | --mpi | --races | --segments
                           | --atomics | --hunt | --long | --search | --serial | --timeline]
 
@@ -26,7 +27,11 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
   --debugger    measure only gdb's commands, forwards and backwards
   --long        measure only long runs and record --keep-last: 3 runs; --only takes servers, pause or growth
   --serial      measure only the serial level; --only takes a name in bench/serial.md
-  --hunt        measure only relive hunt and relive why, once; --only takes rates, why or guests
+  --hunt        measure only relive hunt and relive why, once; --only takes suites, why, guests, prelude
+                or a name in workloads/hunt/suites.toml
+    --baseline PATH  measure this binary too, side by side
+    --time SECONDS   the time of each hunt [30; 3 with --small]
+    --busy N         run N busy loops beside it
   --search      measure only relive replay --search, on --runs recordings of each program; --only takes guests, length or real
   --timeline    measure only the event log, the exports, the page and the predictions of critical-path
   --races       compare only the race detector's costs and findings with other tools: 2 threads, 6 runs
@@ -37,6 +42,8 @@ A run of a whole benchmark with at least 3 rounds is written to bench/. Any othe
 directory. Each benchmark takes between 1 and 45 minutes.
 ";
 
+const HUNT_TIME: Duration = Duration::from_secs(30);
+const HUNT_TIME_SMALL: Duration = Duration::from_secs(3);
 const RUNS: usize = 10;
 const RUNS_QUICK: usize = 3;
 /// The fewest runs that give a median a 95 % interval.
@@ -101,6 +108,12 @@ pub(super) struct Options {
     pub(super) subject: Subject,
     /// A binary to measure instead of the release build.
     pub(super) relive: Option<PathBuf>,
+    /// A second binary that makes the same hunts.
+    pub(super) baseline: Option<PathBuf>,
+    /// The time of each hunt.
+    pub(super) time: Duration,
+    /// The number of busy loops beside the hunts.
+    pub(super) busy: usize,
     /// The arguments as typed, to be shown in the report.
     pub(super) given: String,
 }
@@ -108,7 +121,7 @@ pub(super) struct Options {
 impl Options {
     /// Parses the arguments. The error describes what is wrong with them.
     pub(super) fn parse(args: &[String]) -> Result<Self, String> {
-        let (mut threads, mut runs) = (None, None);
+        let (mut threads, mut runs, mut time) = (None, None, None);
         let mut options = Self {
             quick: false,
             small: false,
@@ -117,6 +130,9 @@ impl Options {
             only: None,
             subject: Subject::Kernels,
             relive: None,
+            baseline: None,
+            time: HUNT_TIME,
+            busy: 0,
             given: args.join(" "),
         };
         let mut args = args.iter();
@@ -132,6 +148,9 @@ impl Options {
                 "--library" => options.subject = Subject::Library,
                 "--mpi" => options.subject = Subject::Mpi,
                 "--relive" => options.relive = Some(value()?.into()),
+                "--baseline" => options.baseline = Some(value()?.into()),
+                "--time" => time = Some(seconds(value()?)?),
+                "--busy" => options.busy = number(arg, value()?)?,
                 "--races" | "--racy" => options.subject = Subject::Races,
                 "--segments" => options.subject = Subject::Segments,
                 "--timeline" => options.subject = Subject::Timeline,
@@ -146,6 +165,10 @@ impl Options {
                 _ => return Err(format!("unknown argument `{arg}`")),
             }
         }
+        if options.subject != Subject::Hunt && (options.baseline.is_some() || time.is_some() || options.busy > 0) {
+            return Err("--baseline, --time and --busy need --hunt".to_owned());
+        }
+        options.time = time.unwrap_or(if options.small { HUNT_TIME_SMALL } else { HUNT_TIME });
         options.runs = options.subject.runs();
         if options.quick {
             (options.threads, options.runs) = (vec![2], RUNS_QUICK);
@@ -165,12 +188,23 @@ impl Options {
 
     /// Whether this is a full run, whose figures may be stored in the repository.
     pub(super) fn is_full_run(&self) -> bool {
-        !self.quick && !self.small && self.only.is_none() && self.relive.is_none() && self.runs >= RUNS_QUICK
+        let usual_hunts = self.time == HUNT_TIME && self.busy == 0;
+        usual_hunts
+            && !self.quick
+            && !self.small
+            && self.only.is_none()
+            && self.relive.is_none()
+            && self.runs >= RUNS_QUICK
     }
 }
 
 fn number(name: &str, text: &str) -> Result<usize, String> {
     text.parse().ok().filter(|n| (1..=64).contains(n)).ok_or_else(|| format!("{name}: `{text}` is not in 1..=64"))
+}
+
+fn seconds(text: &str) -> Result<Duration, String> {
+    let seconds = text.strip_suffix('s').unwrap_or(text).parse().ok().filter(|n| (1..=3600).contains(n));
+    seconds.map(Duration::from_secs).ok_or_else(|| format!("--time: `{text}` is not 1 to 3600 seconds"))
 }
 
 fn known(name: &str, subject: Subject) -> Result<(), String> {
@@ -179,7 +213,7 @@ fn known(name: &str, subject: Subject) -> Result<(), String> {
         Subject::Races => races::programs().map(|program| program.name).collect(),
         Subject::Library => library::PARTS.to_vec(),
         Subject::Long => long::PARTS.to_vec(),
-        Subject::Hunt => hunt::PARTS.to_vec(),
+        Subject::Hunt => hunt::names(),
         Subject::Search => search::PARTS.to_vec(),
         Subject::Serial => serial::PARTS.to_vec(),
         Subject::Atomics | Subject::Debugger | Subject::Timeline => Vec::new(),
@@ -212,7 +246,9 @@ mod tests {
         assert!(parse("").expect("valid").is_full_run());
         assert!(parse("--runs 12").expect("valid").is_full_run());
         assert!(parse("--mpi").expect("valid").is_full_run());
-        for part in ["--quick", "--small", "--runs 2", "--only fft", "--relive old"] {
+        for part in
+            ["--quick", "--small", "--runs 2", "--only fft", "--relive old", "--hunt --time 120", "--hunt --busy 2"]
+        {
             assert!(!parse(part).expect("valid").is_full_run(), "{part}");
         }
     }
@@ -227,7 +263,16 @@ mod tests {
 
     #[test]
     fn nonsense_is_refused() {
-        for wrong in ["--runs", "--runs 0", "--threads 2,x", "--only nothing", "--only nothing --races", "fast"] {
+        for wrong in [
+            "--runs",
+            "--runs 0",
+            "--threads 2,x",
+            "--only nothing",
+            "--only nothing --races",
+            "fast",
+            "--busy 2",
+            "--hunt --time 0",
+        ] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
     }
