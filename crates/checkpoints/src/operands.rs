@@ -162,7 +162,12 @@ impl Step {
 
     /// Whether this is a return to such code, which has then gone on to `next`.
     pub fn returns_outside(&self, next: &Self) -> bool {
-        self.instruction.mnemonic() == M::Ret && next.get(Register::RSP) != self.get(Register::RSP).wrapping_add(8)
+        match self.instruction.mnemonic() {
+            M::Ret => next.get(Register::RSP) != self.get(Register::RSP).wrapping_add(8),
+            // At the syscall level, the code that ends a signal handler has steps too.
+            M::Syscall => self.get(Register::RAX) == relive_sys::linux::syscall::number::RT_SIGRETURN as u64,
+            _ => false,
+        }
     }
 
     /// The part of `slot` that the instruction writes.

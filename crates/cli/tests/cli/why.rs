@@ -73,6 +73,16 @@ fn a_value_is_followed_to_its_origin() {
 }
 
 #[test(full)]
+fn a_register_is_followed_back_over_a_handler_that_has_returned() {
+    let site = Site::new();
+    let source = "void again(int number) { signal(number, SIG_DFL); kill(getpid(), number); }
+        int main(void) { signal(SIGSEGV, again); *(volatile int *)0 = 1; }";
+    site.run(&format!("echo '{source}' >guest.c; gcc -g -include signal.h -include unistd.h guest.c")).expect_code(0);
+    record(&site, "--level syscall ./a.out");
+    assert_eq!(why(&site, "T")["chains"][0]["end"], "constant");
+}
+
+#[test(full)]
 fn heap_blocks_show_their_allocation_and_release() {
     check(&[
         ("freed", "bad_read", "freed"),
