@@ -64,13 +64,30 @@ pub(crate) fn identity(recording: &Recording, halt: &Halt) -> Identity {
             _ => None,
         })
     };
-    let id = |index: u32| if has_java { asked(index) } else { None }.unwrap_or(FIRST_FIXED_TID + index);
+    let id = |index: u32| {
+        if has_java { asked(index) } else { None }
+            .or_else(|| id_in_glibc(halt, index))
+            .unwrap_or(FIRST_FIXED_TID + index)
+    };
     let process = halt.threads.first().and_then(|thread| recording.process_of(thread.index));
     Identity {
         command: String::new(),
         thread_ids: halt.threads.iter().map(|thread| id(thread.index)).collect(),
         pid: id(process.map_or(0, |process| process.main_thread)),
     }
+}
+
+/// The id by which a debugger matches the thread with glibc's list. At the syscall level it is the recorded one.
+fn id_in_glibc(halt: &Halt, index: u32) -> Option<u32> {
+    /// The offset of `tid` in `struct pthread`, whose first and third words point to itself.
+    const TID: u64 = 0x2d0;
+    let base = halt.threads.iter().find(|thread| thread.index == index)?.fs_base;
+    let [first, _, third, fourth] = halt.memory.words(base)?;
+    // musl has its list of threads in the third and the fourth word.
+    let is_of_glibc = first == base && third == base && fourth != base;
+    let is_shared = halt.threads.iter().any(|other| other.fs_base == base && other.index != index);
+    let [word] = halt.memory.words(base + TID)?;
+    Some(word as u32).filter(|&id| is_of_glibc && !is_shared && id != 0)
 }
 
 struct View<'a> {

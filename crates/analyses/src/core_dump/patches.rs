@@ -48,9 +48,8 @@ fn without_libraries(halt: &Halt, keeps_runtime: bool) -> Vec<Patch> {
 }
 
 /// Debuggers open the libraries by their names in the list, so each gets the name of the file that is really mapped.
-fn library_names(halt: &Halt) -> Vec<Patch> {
+fn library_names(halt: &Halt, names: &mut Vec<u8>) -> Vec<Patch> {
     let mut patches = Vec::new();
-    let mut names = Vec::new();
     for entry in link_map::entries(&halt.memory, &halt.auxv).iter().skip(1) {
         let Some(path) = copies::file_at(halt, entry.dynamic) else { continue };
         let name = SPARE_ADDRESS + names.len() as u64;
@@ -59,14 +58,34 @@ fn library_names(halt: &Halt) -> Vec<Patch> {
         // The pointers then do not depend on where the trace is.
         names.resize((names.len() + 1).next_multiple_of(PATH_MAX), 0);
     }
-    if !names.is_empty() {
-        patches.push(Patch { address: SPARE_ADDRESS, bytes: names });
-    }
     patches
 }
 
+/// Copies the thread's table of thread-local storage to `spare`, if it lies in the runtime's memory, which the file lacks.
+fn storage_table(halt: &Halt, thread: &Thread, spare: &mut Vec<u8>) -> Option<Patch> {
+    /// glibc keeps the number of modules in the entry before the table, and a generation in the first one.
+    const ENTRY_BYTES: u64 = 16;
+    let [own, table] = halt.memory.words(thread.fs_base)?;
+    if own != thread.fs_base || halt.mappings.iter().any(|mapping| mapping.range.contains(&table)) {
+        return None;
+    }
+    let start = table.checked_sub(ENTRY_BYTES)?;
+    let [modules] = halt.memory.words(start)?;
+    let mut bytes = vec![0; (usize::from(u16::try_from(modules).ok()?) + 2) * ENTRY_BYTES as usize];
+    halt.memory.read(start, &mut bytes);
+    let copy = SPARE_ADDRESS + spare.len() as u64 + ENTRY_BYTES;
+    spare.extend(bytes);
+    Some(Patch { address: thread.fs_base + 8, bytes: copy.to_le_bytes().to_vec() })
+}
+
 pub(super) fn of(halt: &Halt, unwinder: &Unwinder) -> Vec<Patch> {
-    let mut patches = library_names(halt);
+    let mut spare = Vec::new();
+    let mut patches = library_names(halt, &mut spare);
+    patches.extend(halt.threads.iter().filter_map(|thread| storage_table(halt, thread, &mut spare)));
+    if !spare.is_empty() {
+        spare.resize(spare.len().next_multiple_of(PATH_MAX), 0);
+        patches.push(Patch { address: SPARE_ADDRESS, bytes: spare });
+    }
     let mut has_own_frames = false;
     for thread in &halt.threads {
         let mut frames = callers(halt, unwinder, thread);

@@ -200,6 +200,13 @@ fn position(thread: &Thread) -> Position {
     Position { anchors: thread.serial.anchors.get(), ticks: thread.serial.ticks(), events }
 }
 
+/// Shows a debugger the thread pointer that the calling thread may have changed in its present run.
+pub(crate) fn note_thread_pointer() {
+    if let Some(thread) = thread::current_if_known() {
+        thread.serial.view.update(|view| ThreadView { fs_base: crate::state::level::program_thread_pointer(), ..view });
+    }
+}
+
 /// Whether events of this kind are anchors. The others have fast paths, which must not pay for the serial level.
 #[inline(always)]
 pub(crate) const fn is_anchor(kind: Kind) -> bool {

@@ -132,6 +132,7 @@ pub(super) fn set_thread_pointer(task: &Task, base: usize) -> Outcome {
         return Err(EPERM);
     }
     task.block.program_fs.set(base as u64);
+    schedule::note_thread_pointer();
     Ok(0)
 }
 

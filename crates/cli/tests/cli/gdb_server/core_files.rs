@@ -50,3 +50,19 @@ fn a_core_file_has_vector_registers_the_signal_and_protected_pages() {
         }
     }
 }
+
+#[test(full)]
+fn a_core_file_has_each_thread_once_and_with_its_own_variables() {
+    needs::GDB.require();
+    let site = Site::new();
+    let source = "__thread int own; void *crash(void *it) { own = 42; return *(void **)it; }
+        int main(void) { pthread_t id; pthread_create(&id, 0, crash, 0); return pthread_join(id, 0); }";
+    site.write("main.c", source);
+    site.run("cc -g -pthread -include pthread.h main.c").expect_code(0);
+    for level in ["serial", "syscall"] {
+        site.run(&format!("rm -rf t; relive record --level {level} -o t ./a.out")).expect_code(139);
+        let shown = site.run(&format!("{} -q -batch -ex 'p own' -ex 'info threads' 2>&1", core(&site, level))).text();
+        let threads = shown.split_once("Target Id").map(|(_, list)| list.matches("LWP").count());
+        assert!(shown.contains("$1 = 42") && threads == Some(2), "{level}: {shown}");
+    }
+}
