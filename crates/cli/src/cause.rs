@@ -15,7 +15,7 @@ use relive_analyses::why::{self, Explanation, Progress, Question, WhyError};
 use relive_checkpoints::arguments::arguments_of;
 use relive_host::launch::supervise::Outcome;
 use relive_session::replay::{Allow, Replayer};
-use relive_store::failure::{FailedProcess, describe_process, failed_process};
+use relive_store::failure::{FailedProcess, crashed_process, describe_process, failed_process};
 use relive_timeline::locks::Report;
 use relive_trace::layout::fatal::is_crash_signal;
 use relive_trace::layout::stop;
@@ -58,7 +58,10 @@ pub(crate) struct Cause {
 #[derive(Debug)]
 pub(crate) enum Finding {
     /// The process exited with status 0.
-    NoFailure,
+    NoFailure {
+        /// Another process, which has crashed.
+        crashed: Option<u32>,
+    },
     /// It was ended from outside.
     Hang(Box<Report>),
     Explained(Box<Explanation>),
@@ -92,7 +95,7 @@ fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>
     let is_worth_a_look = has_threads && job.is_none() && !blocked::is_long(recording);
     let mut left = None;
     let finding = if request.value.is_none() && process.outcome == Some(Outcome::Exited(0)) {
-        Finding::NoFailure
+        Finding::NoFailure { crashed: crashed_process(recording, &canonical) }
     } else if request.value.is_none() && !has_ended_itself {
         crate::missing::report_dropped(folder, "is unknown, such as where a lock was taken");
         let report = blocked::report(&canonical, request.allow)?;

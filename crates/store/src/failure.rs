@@ -49,6 +49,11 @@ pub fn failed_process(recording: &Recording, folder: &Path) -> Option<FailedProc
     Some(tree.describe(&at))
 }
 
+/// The number of the youngest process that has crashed, whatever the program has made of that.
+pub fn crashed_process(recording: &Recording, folder: &Path) -> Option<u32> {
+    Tree { recording, members: process_tree::members(recording, folder) }.last_crashed().map(|node| node.image)
+}
+
 /// Describes the process of image `number` in the same way, whether or not it failed.
 pub fn describe_process(recording: &Recording, folder: &Path, number: u32) -> Option<FailedProcess> {
     let tree = Tree { recording, members: process_tree::members(recording, folder) };

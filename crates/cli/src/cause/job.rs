@@ -39,7 +39,7 @@ pub(super) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
     } else {
         let mut process =
             describe_process(&Recording::open(&recorded)?, &recorded, 0).context("read the rank: it has no process")?;
-        let mut finding = Finding::NoFailure;
+        let mut finding = Finding::NoFailure { crashed: None };
         if ranks.trace.has_failed() {
             process.outcome.take_if(|outcome| *outcome == Outcome::Exited(0));
             finding = Finding::Hang(Box::new(blocked::report(ranks.trace.folder(), request.allow)?));

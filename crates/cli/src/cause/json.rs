@@ -27,7 +27,9 @@ impl Cause {
             "debug_command": self.debug_command(),
         });
         match &self.finding {
-            Finding::NoFailure => {}
+            Finding::NoFailure { crashed } => {
+                all["notes"] = crashed.iter().map(|number| format!("process {number} crashed")).collect();
+            }
             Finding::Hang(report) => {
                 all["failure"] = json!({ "kind": if report.has_deadlock() { "deadlock" } else { "unfinished" } });
                 all["locks"] = json!(report);

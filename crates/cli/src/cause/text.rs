@@ -29,7 +29,7 @@ pub(crate) enum Detail {
 impl Cause {
     pub(crate) fn lines(&self, detail: Detail) -> Vec<String> {
         let mut lines = Vec::new();
-        if detail == Detail::Full && self.has_others && !matches!(self.finding, Finding::NoFailure) {
+        if detail == Detail::Full && self.has_others && !matches!(self.finding, Finding::NoFailure { .. }) {
             let program = self.process.program.iter().map(OsString::from).collect();
             let words = self.process.arguments.clone().unwrap_or(program);
             lines.push(format!(
@@ -39,7 +39,11 @@ impl Cause {
             ));
         }
         match &self.finding {
-            Finding::NoFailure => lines.push(format!(
+            Finding::NoFailure { crashed: Some(number) } => lines.push(format!(
+                "The program exited with status 0, but process {number} crashed. To explain that: {}",
+                self.command_with(&["why"], &["--process", &number.to_string()])
+            )),
+            Finding::NoFailure { crashed: None } => lines.push(format!(
                 "No failure: the program exited with status 0. To follow a wrong result: {}",
                 self.command(&["why", "--value", "NAME"])
             )),

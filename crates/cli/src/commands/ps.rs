@@ -67,7 +67,9 @@ fn as_path_text<S: Serializer>(path: &Option<PathBuf>, to: S) -> Result<S::Ok, S
 }
 
 fn rows(recording: &Recording, folder: &Path) -> Vec<Row> {
-    let failed = failed_process(recording, folder).map(|process| process.number);
+    // A program that has outlived its recording need not have hung.
+    let has_failed = |process: &FailedProcess| process.outcome.is_some() || recording.manifest.outcome.is_some();
+    let failed = failed_process(recording, folder).filter(has_failed).map(|process| process.number);
     let row = |(image, process): (process_tree::Member, FailedProcess)| Row {
         number: image.index,
         parent: image.origin.parent(),

@@ -24,6 +24,7 @@ fn report(notice: &Notice) {
             what(*incident)
         ),
         Notice::UnrecordedCrash => "a process crashed while it was not recorded, so no trace has that crash".to_owned(),
+        Notice::LateCrash => "a process crashed near the end of the trace; `relive ps` shows which".to_owned(),
         Notice::Interrupted(reason) => format!(
             "the recording was interrupted: {}; the program goes on, and the recording resumes when it can",
             describe::stop_reason(*reason)

@@ -57,6 +57,8 @@ pub enum Notice {
     TooMany(Incident, usize),
     /// A process has crashed while it was not recorded.
     UnrecordedCrash,
+    /// The program has ended so soon after a crash that its own trace has it.
+    LateCrash,
     /// A gap has begun, for this [reason](relive_trace::layout::stop).
     Interrupted(u32),
     /// A cut after the gap has its snapshots.
@@ -103,7 +105,7 @@ impl Timer {
             }
             let Some((mut cuts, saver)) = keeper else { return };
             cuts.take_reports(control);
-            saver.report_unrecorded(control);
+            saver.report_unsaved(control);
             while saver.is_saving() {
                 cuts.serve_request(control, now());
                 thread::sleep(interval);

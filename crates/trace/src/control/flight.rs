@@ -28,6 +28,8 @@ pub struct Flight {
     gap_clock: AtomicU64,
     /// The value of `now` at which a process has given up waiting for the launcher.
     pub stalled_at: AtomicU64,
+    /// The clock of the shared domain when the first of its processes could not go on without the launcher, or 0.
+    pub abandoned_at: AtomicU64,
     /// The [reason](crate::layout::stop) for the latest gap.
     pub gap_reason: AtomicU32,
     /// A bit for each [`Obstacle`] that some process has met.

@@ -50,3 +50,11 @@ fn three_crashes_of_redis_under_a_restart_loop_replay() {
         expect(&site, &format!("relive replay --process 1 t.{run}"), &["SIGSEGV, as recorded"]).expect_code(139);
     }
 }
+
+#[test(full)]
+fn a_crash_just_before_a_clean_end_is_reported() {
+    let site = built("crash_handlers");
+    let record = "ulimit -c 0; relive record --keep-last 1h -o t sh -c './crash_handlers kill; true'";
+    expect(&site, record, &["a process crashed"]).expect_code(0);
+    expect(&site, "relive why t", &["crashed. To explain that: relive why --process"]);
+}

@@ -114,3 +114,14 @@ fn the_snapshots_of_a_killed_recorder_are_verified() {
     }
     site.run("relive replay t").expect_code(0);
 }
+
+#[test(full)]
+fn a_process_with_shared_memory_wakes_up_after_its_recorder_was_killed() {
+    let site = built("idle_master");
+    let recorder = start(&site, "./idle_master");
+    relive_testing::timed::signal("KILL", recorder.pid());
+    site.run("touch stop; until [ -e stopped ]; do sleep 0.1; done").expect_code(0);
+    recorder.wait(LIMIT);
+    expect(&site, "relive replay t", &["step "]).expect_code(0);
+    assert!(!site.run("relive ps t").expect_code(0).text().contains("(failed)"));
+}

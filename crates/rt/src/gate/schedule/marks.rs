@@ -91,6 +91,31 @@ pub(super) fn before_run(thread: &Thread) {
     if control::takes_snapshots() {
         // The thread may have a chunk in a new data file.
         slow_path::open_fast_path();
+        if queue::is_shared() {
+            end_if_abandoned();
+        }
+    }
+}
+
+fn is_abandoned() -> bool {
+    queue::is_shared() && control::process_mode() == Mode::Record && control::has_lost_launcher()
+}
+
+/// Called when the trace may lack the run that begins. If the launcher is gone, nothing else will list that gap.
+#[cold]
+fn abandon() {
+    if is_abandoned() {
+        let _ = flight().abandoned_at.compare_exchange(0, queue::domain().clock.load(Relaxed), SeqCst, SeqCst);
+    }
+}
+
+/// Ends the recording of a process in the shared domain if a replay could not reach its next run.
+fn end_if_abandoned() {
+    if chunk::is_lost() {
+        abandon();
+    }
+    if let clock @ 1.. = flight().abandoned_at.load(SeqCst) {
+        chunk::cut(relive_trace::layout::stop::NO_LAUNCHER, clock);
     }
 }
 
@@ -128,8 +153,10 @@ fn log_mark(thread: &Thread) {
 }
 
 fn take_snapshot(mark: Mark) {
-    if upcalls::take_snapshot(mark).is_none() {
+    // A snapshot without its segment would spoil the earlier cuts.
+    if is_abandoned() || upcalls::take_snapshot(mark).is_none() {
         flight().fail(mark.since);
+        abandon();
     }
 }
 

@@ -134,7 +134,16 @@ impl Saver {
         }
     }
 
-    pub(super) fn report_unrecorded(&self, control: &Control) {
+    /// Called when the program has ended.
+    pub(super) fn report_unsaved(&self, control: &Control) {
+        self.report_unrecorded(control);
+        let has_crashed = control.flight.crashes.load(SeqCst) > 0;
+        if has_crashed || self.pending.as_ref().is_some_and(|pending| pending.incident == Incident::Crash) {
+            (self.report)(&Notice::LateCrash);
+        }
+    }
+
+    fn report_unrecorded(&self, control: &Control) {
         if control.flight.unrecorded_crashes.swap(0, SeqCst) > 0 {
             (self.report)(&Notice::UnrecordedCrash);
         }
