@@ -182,7 +182,7 @@ pub(crate) fn analyse_until_stopped(
     }
     let unseen = unseen_programs(replayer.recording(), folder)?;
     let after_end = after_early_end(replayer.recording());
-    missing::report(&process_tree::cut_off(replayer.recording(), folder), 0);
+    missing::report(&process_tree::cut_off(replayer.recording(), folder), 0, false);
     let (level, program) = (manifest.level, manifest.program.path.as_path().to_owned());
     let ordered = (level == Level::Atomics).then(|| OrderedAccesses::from_manifest(&manifest.accesses));
     let extras = AnalysisExtras { segments: settings.segments, accesses: ordered.is_some(), ordering_first: false };

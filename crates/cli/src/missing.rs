@@ -9,15 +9,19 @@ use std::time::Duration;
 /// The maximum number of processes that a warning names.
 const NAMED_MAX: usize = 8;
 
-/// Names the processes that were cut off, and counts those that were `lost`.
-pub(crate) fn report(cut_off: &[CutOff], lost: u32) {
+/// Names the processes that were cut off, and counts those that were `lost`. `has_waited` stands for `--wait`.
+pub(crate) fn report(cut_off: &[CutOff], lost: u32, has_waited: bool) {
     if !cut_off.is_empty() {
         let named = cut_off.iter().take(NAMED_MAX).map(|it| format!("{} (pid {})", it.name.escape_debug(), it.pid));
         let more = cut_off.len().checked_sub(NAMED_MAX).filter(|&more| more > 0).map(|more| format!("{more} more"));
-        message::say(format_args!(
-            "cut off when the first process ended: {}; `relive record --wait` records until all have ended",
-            named.chain(more).collect::<Vec<_>>().join(", ")
-        ));
+        let names = named.chain(more).collect::<Vec<_>>().join(", ");
+        message::say(if has_waited {
+            format!("cut off when the recording was ended: {names}")
+        } else {
+            format!(
+                "cut off when the first process ended: {names}; `relive record --wait` records until all have ended"
+            )
+        });
     }
     if lost > 0 {
         message::say(format_args!("the trace lacks {lost} of the program's processes, which could not be recorded"));

@@ -62,7 +62,7 @@ fn record_and_report(
     if !options.order_only && !options.quiet {
         stackless::report(&recorded, &folder);
     }
-    report(&recorded, &folder, options.quiet);
+    report(&recorded, &folder, options);
     if options.keep_last.is_some() && !options.quiet {
         missing::report_dropped(&folder, "was not kept");
     }
@@ -233,14 +233,14 @@ fn report_limit(limit: Limit, options: &RecordArgs) {
     }
 }
 
-fn report(recorded: &Recorded, folder: &Path, quiet: bool) {
+fn report(recorded: &Recorded, folder: &Path, options: &RecordArgs) {
     if let Some(why) = &recorded.incomplete {
         message::say(why);
         return;
     }
     recorded.hidden_warnings.iter().for_each(message::say);
-    missing::report(&recorded.cut_off, recorded.lost);
-    if quiet {
+    missing::report(&recorded.cut_off, recorded.lost, options.wait);
+    if options.quiet {
         return;
     }
     if recorded.lacks_copies {

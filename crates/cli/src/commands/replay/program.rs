@@ -218,7 +218,7 @@ fn conclude(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {
         return status;
     }
     let lost = replayer.recording().manifest.lost_processes;
-    missing::report(&process_tree::cut_off(replayer.recording(), replayer.folder()), lost);
+    missing::report(&process_tree::cut_off(replayer.recording(), replayer.folder()), lost, false);
     if lost > 0 {
         return OWN_FAILURE;
     }

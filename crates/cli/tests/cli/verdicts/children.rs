@@ -76,7 +76,7 @@ fn a_signal_ends_the_wait() {
     timed::signal("TERM", recorder.id());
     assert_eq!(recorder.wait().unwrap().code(), Some(0));
     drop(input);
-    assert!(sandbox.finish(recorder).stderr.starts_with("relive: cut off when the first process ended: children"));
+    assert!(sandbox.finish(recorder).stderr.starts_with("relive: cut off when the recording was ended: children"));
     assert_eq!(relive(&sandbox, "replay").stdout, "parent\n");
 }
 
