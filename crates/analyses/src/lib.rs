@@ -1,9 +1,7 @@
-//! The analyses of a trace. Each is a function over a [`Replayer`](relive_session::replay::Replayer), except for
-//! [`hunt`], which makes its own recordings.
+//! The analyses of a trace. Each is a function over a [`Replayer`](relive_session::replay::Replayer).
 #![forbid(unsafe_code)]
 
 pub mod core_dump;
-pub mod hunt;
 pub mod logical;
 pub mod races;
 pub mod search;

@@ -40,7 +40,10 @@ pub enum LogicalError {
 }
 
 /// Restricts the replay to what process `number` needs.
-pub(crate) fn for_process(replayer: Replayer, number: u32) -> Result<Replayer, EngineError> {
+///
+/// # Errors
+/// If the trace has no such process.
+pub fn for_process(replayer: Replayer, number: u32) -> Result<Replayer, EngineError> {
     Ok(if replayer.recording().process_count() > 1 { replayer.debugging(number)? } else { replayer })
 }
 
@@ -135,15 +138,16 @@ impl View<'_> {
 }
 
 /// Reads the logical threads of one process, at any of its moments.
-pub(crate) struct Reader<'a> {
+pub struct Reader<'a> {
     recording: &'a Recording,
     image: Image,
     runtime: Runtime,
 }
 
+#[expect(clippy::missing_errors_doc, reason = "each fails if the halted process cannot be read")]
 impl<'a> Reader<'a> {
     /// Finds the runtime that the process has now. `None` if it has none.
-    pub(crate) fn find(replayer: &'a Replayer, inspector: &mut Inspector<'_>) -> Result<Option<Self>, LogicalError> {
+    pub fn find(replayer: &'a Replayer, inspector: &mut Inspector<'_>) -> Result<Option<Self>, LogicalError> {
         let recording = replayer.recording();
         let halt = inspector.halt()?;
         let image = Image::new(code_of(replayer, &halt.mappings));
@@ -152,12 +156,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Whether a thread's stack or name may differ from the native one.
-    pub(crate) fn has_own_frames(&self) -> bool {
+    pub fn has_own_frames(&self) -> bool {
         matches!(self.runtime.language(), Language::Go | Language::Python)
     }
 
     /// The logical thread that runs at the present moment.
-    pub(crate) fn running(&self, inspector: &mut Inspector<'_>) -> Result<LogicalThread, EngineError> {
+    pub fn running(&self, inspector: &mut Inspector<'_>) -> Result<LogicalThread, EngineError> {
         let halt = inspector.halt()?;
         let view = View { recording: self.recording, halt: &halt };
         let thread = view.native(halt.threads.first().ok_or(EngineError::Unrepeatable)?);
@@ -165,11 +169,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The user's line that the interpreter executes at `step`, which is the present.
-    pub(crate) fn interpreted_line(
-        &self,
-        inspector: &mut Inspector<'_>,
-        step: &Step,
-    ) -> Result<Option<Frame>, EngineError> {
+    pub fn interpreted_line(&self, inspector: &mut Inspector<'_>, step: &Step) -> Result<Option<Frame>, EngineError> {
         let process = Process { halted: &OnlyMemory(inspector.memory()?), image: &self.image, threads: &[] };
         Ok(self.runtime.interpreted_line(&process, &NativeThread { fs_base: step.fs_base, ..NativeThread::default() }))
     }

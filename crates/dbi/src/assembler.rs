@@ -257,6 +257,17 @@ impl<'a> Assembler<'a> {
         self.with_memory(true, &[0x89], from.number(), to);
     }
 
+    /// `movzx to, word [from]`.
+    pub(crate) fn load_16_bits(&mut self, to: Gpr, from: Operand) {
+        self.with_memory(false, &[0x0F, 0xB7], to.number(), from);
+    }
+
+    /// `mov word [to], from`.
+    pub(crate) fn store_16_bits(&mut self, to: Operand, from: Gpr) {
+        self.bytes(&[0x66]);
+        self.with_memory(false, &[0x89], from.number(), to);
+    }
+
     /// `mov dword [to], value`.
     pub fn store_immediate(&mut self, to: Operand, value: u32) {
         self.with_memory(false, &[0xC7], 0, to);

@@ -82,7 +82,7 @@ pub const fn data_bytes(code_bytes: usize) -> usize {
         + 2 * Index::bytes(blocks)
         + Layout::BYTES
         + Recent::BYTES
-        + Lists::BYTES
+        + 2 * Lists::BYTES
         + Readable::BYTES
         + Heats::BYTES
         + size_of::<Buffers>()
@@ -207,6 +207,8 @@ pub(crate) struct Cache {
     /// The program's mappings, which decide whether code can change.
     pub(crate) layout: Layout,
     lists: Lists,
+    /// The blocks from a saved cache whose code is not mapped yet.
+    unmapped: Lists,
     readable: Readable,
     heats: Heats,
     /// How many times protected pages have been made writable again.
@@ -274,6 +276,7 @@ impl Cache {
             sources: arena.array(capacity / SOURCE_SHARE)?,
             layout: Layout::new(arena)?,
             lists,
+            unmapped: Lists::new(arena)?,
             readable,
             heats: Heats::new(arena)?,
             openings: 0,
@@ -331,6 +334,7 @@ impl Cache {
         self.old.clear();
         self.sources.truncate(0);
         self.lists.clear();
+        self.unmapped.clear();
         self.fragments.truncate(0);
         self.exits.truncate(0);
         self.marks.truncate(self.routine_marks);

@@ -74,8 +74,8 @@ pub use reclaim::outside_cache;
 pub use register::{Gpr, GprSet};
 pub use routine::RoutineWriter;
 pub use schedule::{
-    BUDGET_MAX, Cause, MemoryOperand, Pace, PointKind, Progress, Scheduler, SyscallAction, blocks_signals,
-    deferred_signal, leave_lsl_alone, operand_address,
+    BUDGET_MAX, COUNTDOWN_DEPTHS, COUNTDOWNS, Cause, Countdown, Countdowns, MemoryOperand, Pace, PointKind, Progress,
+    Scheduler, SyscallAction, blocks_signals, deferred_signal, leave_lsl_alone, operand_address,
 };
 pub use thread::Thread;
 pub use tool::{Access, AccessKind, DecodedBlock, Note, Plain, Site, Tool, Treatment};

@@ -126,6 +126,11 @@ impl<H: Host, T: Tool> Engine<H, T> {
         }
     }
 
+    /// Whether the program may be able to execute the byte at `address`.
+    pub fn may_be_code(&self, address: u64) -> bool {
+        self.cache.lock().layout.code_kind(address).is_some()
+    }
+
     /// Writes the cache to the empty file `fd`, for [`Host::open_saved_cache`]. Returns `false` if that fails or would take more
     /// than `bytes_max` bytes, or if the scheduler has chosen instructions of its own, which another run would not.
     pub fn save_cache(&self, fd: u32, bytes_max: usize) -> bool {

@@ -12,9 +12,11 @@
 //! translated a second time for threads that reach it while the word is set, and a *guard* on each way from uncounted
 //! code chooses between the two.
 
+mod countdown;
 mod dispatch;
 mod progress;
 
+pub use countdown::{COUNTDOWN_DEPTHS, COUNTDOWNS, Countdown, Countdowns};
 pub use progress::{BUDGET_MAX, Progress};
 
 use crate::context_switch;
@@ -44,13 +46,24 @@ pub trait Scheduler: Sync {
     /// Counted code must not change it.
     fn suspend_word(&self) -> Option<i32>;
 
-    /// Whether a thread calls [`Self::stop`] before every execution of the counted instruction at `address`.
+    /// Whether a thread calls [`Self::stop`] before the counted instruction at `address`.
     fn is_point(&self, address: u64, kind: PointKind) -> bool;
 
     /// Like [`Self::is_point`], for an instruction of any kind, counted or not.
     fn is_breakpoint(&self, address: u64) -> bool;
 
-    /// Whether `code` may have a breakpoint, or a point of the kind [`PointKind::Access`]. If not, translation is faster.
+    /// The number of the [`Countdown`] for a point or a breakpoint at `address`. Without one a thread stops there each time.
+    fn countdown(&self, address: u64) -> Option<usize> {
+        let _ = address;
+        None
+    }
+
+    /// Whether stores are points by a rule that depends only on the code. Such translations have a saved cache of their own.
+    fn has_points_at_stores(&self) -> bool {
+        false
+    }
+
+    /// Whether `code` may have a breakpoint, or another point of the kind [`PointKind::Access`]. If not, translation is faster.
     fn names_instructions(&self, code: &Range<u64>) -> bool {
         let _ = code;
         true

@@ -115,11 +115,11 @@ pub(crate) struct Area {
     pub(crate) checks_left: i32,
     /// The cache's number of openings when the thread last repeated a write that had faulted.
     pub(crate) openings_seen: u64,
-    pub(crate) progress: Progress,
     /// That signal's `siginfo_t`, with the number 0 once it is at the front of the kernel's queue.
     pub(crate) requeued: Info,
     pub(crate) tool: [u64; TOOL_WORDS],
     pub(crate) vectors: Vectors,
+    pub(crate) progress: Progress,
 }
 
 #[repr(C, align(64))]

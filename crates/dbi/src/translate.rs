@@ -20,6 +20,7 @@
 mod body;
 mod check;
 mod copy;
+mod point;
 mod prologue;
 mod restore_stubs;
 

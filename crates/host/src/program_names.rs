@@ -14,6 +14,8 @@ pub enum Kind {
     Probe,
     /// A test runner, build tool, compiler or linker.
     Tool,
+    /// A part of the Go toolchain.
+    GoTool,
     /// It runs every test in a process of its own.
     TestStarter,
     /// It starts the ranks of an MPI job.
@@ -87,9 +89,10 @@ const fn row(kind: Kind) -> Row {
         Kind::Tool => (
             Form::Toolchain,
             "ar as bash c++ cargo cargo-nextest cc cc1 cc1plus ccache clang clang++ cmake collect2 ctest dash f951 g++ \
-             gcc gfortran gmake javac ld lld lto1 make mold ninja rust-lld rustc rustdoc rustup sccache sh",
-            "a hunt looks for races in it only if no other program ran",
+             gcc gfortran gmake go javac ld lld lto1 make mold ninja rust-lld rustc rustdoc rustup sccache sh",
+            "if another program ran, a hunt looks for no races in this one, and seldom disturbs it",
         ),
+        Kind::GoTool => (Form::Exact, "asm cgo compile link vet", "below go, a hunt seldom disturbs it"),
         Kind::TestStarter => (Form::Exact, "ctest gmake make ninja", "it has run no test if it has started no process"),
         Kind::MpiLauncher => {
             (Form::WithExtension, "mpirun mpiexec orterun prterun srun", "it is taken for the launcher of an MPI job")

@@ -9,6 +9,7 @@ use relive_sys::linux::syscall::{getpid, syscall6};
 use rustix::io::Errno;
 use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, FromRawFd, OwnedFd};
+use std::time::Duration;
 
 /// The bit of [`personality`] that switches address randomisation off.
 pub const ADDR_NO_RANDOMIZE: u32 = 0x0004_0000;
@@ -32,6 +33,18 @@ unsafe fn call<const COUNT: usize>(number: u32, given: [usize; COUNT]) -> Result
         syscall6(number as usize, argument(0), argument(1), argument(2), argument(3), argument(4), argument(5))
     };
     usize::try_from(result).map_err(|_| Errno::from_raw_os_error(-result as i32))
+}
+
+/// The CPU time of this process, and of the descendants that have ended and been waited for.
+pub fn cpu_time() -> Duration {
+    let of = |who: i32| {
+        let mut usage = [0u64; size_of::<general::rusage>() / 8];
+        // SAFETY: the kernel writes a `struct rusage`. The call fails only for other arguments.
+        let _ = unsafe { call(general::__NR_getrusage, [who as usize, usage.as_mut_ptr().expose_provenance()]) };
+        let [user_s, user_us, system_s, system_us, ..] = usage;
+        Duration::from_secs(user_s + system_s) + Duration::from_micros(user_us + system_us)
+    };
+    of(general::RUSAGE_SELF.cast_signed()) + of(general::RUSAGE_CHILDREN)
 }
 
 /// What `strerror` says of `errno`.

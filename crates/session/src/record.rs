@@ -7,6 +7,7 @@ mod chaos;
 mod closing;
 mod error;
 pub mod flight;
+mod hangs;
 mod memory;
 mod probe;
 pub(crate) mod schedule_log;
@@ -256,7 +257,8 @@ fn record_as(
     let outcome = if member.is_some() || memory.knows_libraries() { wait() } else { listing_libraries(options, wait) };
     let outcome = outcome.map_err(RecordError::Session)?;
     session.job.map_or(Ok(()), Err)?;
-    let (mut cut, hang) = (session.cut, session.hang);
+    let mut cut = session.cut;
+    let ending = session.hang_watch.map(hangs::HangWatch::finish).unwrap_or_default();
     let cut_off = closing::close(&shared, data, &mut cut);
     manifest.cut_off.clone_from(&cut_off);
     let choice = service.choice();
@@ -265,7 +267,7 @@ fn record_as(
     if syscall_level_images > 0 || choice.as_ref().is_some_and(|choice| choice.serial.is_some()) {
         manifest.level = Level::Serial;
     }
-    manifest.chaos = options.chaos.map(|chaos| chaos.described(shared.control(), hang));
+    manifest.chaos = options.chaos.map(|chaos| chaos.described(shared.control(), ending));
     startup::check_level(program, manifest.level)?;
     startup::check_started(&shared, data, (program, runtime), outcome)?;
     scan_cache.save(&shared);
@@ -278,12 +280,18 @@ fn record_as(
     manifest.fixed_layout = started.fixed_layout;
     let finished = printed.map_or(Ok(()), Keeper::finish).and(finish(&shared, folder, manifest, outcome, &cut));
     let mut closed = Recorded { seed: options.chaos.map(|it| it.seed), ..summary(&shared, folder, outcome, finished) };
-    if memory.takes_turn_to_file() {
-        let damaged = FileStore::of(folder, runtime.cache()).take_in(folder);
-        closed.hidden_warnings.extend(damaged.iter().map(ToString::to_string));
-    }
+    closed.hidden_warnings.extend(file_copies(options));
     closed.partly_known = declared.as_ref().map(Declared::incomplete);
-    Ok(Recorded { ordered: met.count(), left_running: cut_off.len(), cut_off, choice, hang, ..closed })
+    Ok(Recorded { ordered: met.count(), left_running: cut_off.len(), cut_off, choice, hang: ending.hang, ..closed })
+}
+
+/// Hands the trace's copies to the store, if that is due. Returns a warning for each damaged one.
+fn file_copies(options: &RecordOptions<'_>) -> Vec<String> {
+    if !options.memory.takes_turn_to_file() {
+        return Vec::new();
+    }
+    let damaged = FileStore::of(options.folder, options.runtime.cache()).take_in(options.folder);
+    damaged.iter().map(ToString::to_string).collect()
 }
 
 /// Starts the thread that serves the recorded processes, whose files are in the folder `data`.

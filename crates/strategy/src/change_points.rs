@@ -21,8 +21,11 @@ impl ChangePoints {
         Self(points)
     }
 
-    pub(crate) fn contains(&self, point: u64) -> bool {
+    /// Whether `point` is a change point that has not been reached before.
+    pub(crate) fn take(&mut self, point: u64) -> bool {
         assert!(point > 0, "points are numbered from 1");
-        self.0.contains(&point)
+        let is_change = self.0.contains(&point);
+        self.0 = self.0.map(|other| if other == point { 0 } else { other });
+        is_change
     }
 }

@@ -13,6 +13,7 @@
 #![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
 
+mod budget;
 mod change_points;
 mod decision;
 mod policy;

@@ -1,12 +1,13 @@
-//! The scheduling policy of one process: a strategy, and what all strategies share. It numbers the points, and moves
-//! switches a few instructions away from them.
+//! The scheduling policy of one process: a strategy, and what all strategies share. It keeps to the budget, and moves
+//! switches a few instructions away from their points.
 
 use crate::Probe;
+use crate::budget::{self, Budget};
 use crate::change_points::ChangePoints;
 use crate::decision::{Decision, Planned};
 use crate::priority;
 use crate::random::Random;
-use crate::runnable::Candidate;
+use crate::runnable::{Candidate, Runnable};
 use crate::slice::Slice;
 use crate::strategies::Strategy;
 use crate::strategies::delayed_access::DelayedAccess;
@@ -25,6 +26,11 @@ use crate::strategies::uniform::Uniform;
 
 /// A slice ends at most this many instructions after its last tick, so that a switch can come before any instruction.
 const STEPS_AFTER_SLICE_MAX: u64 = 24;
+/// While the budget is used up, each slice has at least this many ticks.
+const SAVING_TICKS: u64 = 1 << 17;
+/// After this many slices, some ends of slices let a random thread run. Lowered priorities keep one order for ever, in
+/// which a thread may never find the work that it polls for.
+const ORDERED_SLICES: u64 = 64;
 
 /// Names a strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +76,8 @@ pub struct Parameters {
     pub changes: u32,
     /// How many points the process is expected to have, or 0 if that is unknown.
     pub expected_points: u64,
+    /// How many switches are to be spread over those points, or 0 for the number of a short run.
+    pub switches: u64,
     /// The length of the sleep under [`Kind::DelayedAccess`].
     pub delay_us: u64,
 }
@@ -145,24 +153,51 @@ impl AnyStrategy {
 pub struct Policy {
     strategy: AnyStrategy,
     random: Random,
-    points: u64,
+    budget: Budget,
+    slices_ended: u64,
+    chooses_at_random: bool,
 }
 
 impl Policy {
     /// The policy of a process that has no parameters yet.
-    pub const UNSEEDED: Self =
-        Self { strategy: AnyStrategy::RoundRobin(RoundRobin::NEW), random: Random::new(0), points: 0 };
+    pub const UNSEEDED: Self = Self {
+        strategy: AnyStrategy::RoundRobin(RoundRobin::NEW),
+        random: Random::new(0),
+        budget: Budget::new(0, 0, 0),
+        slices_ended: 0,
+        chooses_at_random: false,
+    };
 
     /// Makes the random choices that hold for the whole run.
     pub fn new(parameters: Parameters) -> Self {
         let mut random = Random::new(parameters.seed ^ u64::from(parameters.process) << 48);
         let strategy = AnyStrategy::new(&mut random, parameters);
-        Self { strategy, random, points: 0 }
+        Self {
+            strategy,
+            random,
+            budget: Budget::new(parameters.seed, parameters.switches, parameters.expected_points),
+            ..Self::UNSEEDED
+        }
     }
 
     /// The number of points so far, from which a later run gets its [`Parameters::expected_points`].
     pub fn points(&self) -> u64 {
-        self.points
+        self.budget.points()
+    }
+
+    /// Adds to the budget for `ticks` of the program's own work.
+    pub fn add_work(&mut self, ticks: u64) {
+        self.budget.add_work(ticks);
+    }
+
+    /// Called when the last decision has let another thread run.
+    pub fn pay_for_switch(&mut self) {
+        self.budget.pay(budget::SWITCH);
+    }
+
+    /// Called at each single step of a [`Probe`].
+    pub fn pay_for_step(&mut self) {
+        self.budget.pay(budget::STEP);
     }
 
     /// The priority of a new thread.
@@ -172,6 +207,9 @@ impl Policy {
 
     /// Returns the [index](Candidate::index) of the thread that runs next, or `None` if no thread can run.
     pub fn choose(&mut self, runnable: &(impl Iterator<Item = Candidate> + Clone)) -> Option<u32> {
+        if core::mem::take(&mut self.chooses_at_random) {
+            return Some(runnable.at_random(&mut self.random)?.index);
+        }
         let chosen = self.strategy.get().choose(&mut self.random, runnable)?;
         Some(chosen.index)
     }
@@ -183,20 +221,30 @@ impl Policy {
 
     /// The next slice of a thread that has made `now` ticks.
     pub fn slice(&mut self, now: u64) -> Slice {
-        Slice::new(now, self.strategy.get().slice_length(&mut self.random))
+        let length = self.strategy.get().slice_length(&mut self.random);
+        Slice::new(now, if self.budget.allows_short_slice() { length } else { length.max(SAVING_TICKS) })
     }
 
     /// Decides when a recorded thread has used up its slice while another one could run.
     pub fn at_slice_end(&mut self) -> Planned {
+        self.budget.leave_point();
+        self.slices_ended += 1;
+        let has_own_order = matches!(
+            self.strategy,
+            AnyStrategy::RoundRobin(_) | AnyStrategy::Driven(_) | AnyStrategy::Scripted(_) | AnyStrategy::RaceOrder(_)
+        );
+        self.chooses_at_random = !has_own_order && self.slices_ended > ORDERED_SLICES && self.random.one_in(2);
         self.strategy.get().slice_ended();
         Planned::new(Decision::Yield, 1 + self.random.below(STEPS_AFTER_SLICE_MAX))
     }
 
-    /// Decides after a synchronisation call or before an atomic instruction. `place` identifies the code, or for
-    /// [`Kind::FewObjects`] the object.
-    pub fn at_synchronisation(&mut self, place: u64) -> Planned {
-        let decision = self.at_point();
-        if let Some(steps) = self.strategy.get().yields_at(&mut self.random, place) {
+    /// Decides after a synchronisation call or before an atomic instruction. `place` identifies the code. `object`
+    /// gives the same, or for [`Kind::FewObjects`] the object.
+    pub fn at_synchronisation(&mut self, place: u64, object: impl FnOnce() -> u64) -> Planned {
+        let decision = self.at_point(place);
+        if self.budget.allows_switch()
+            && let Some(steps) = self.strategy.get().yields_at(&mut self.random, object())
+        {
             return Planned::new(Decision::Yield, steps);
         }
         let is_switch = match decision {
@@ -214,10 +262,10 @@ impl Policy {
     }
 
     /// Decides before an access that the launcher has named. `hits` is how often the thread has reached one.
-    pub fn at_access(&mut self, hits: u64) -> Planned {
+    pub fn at_access(&mut self, place: u64, hits: u64) -> Planned {
         let decision = match self.strategy.get().at_access(&mut self.random, hits) {
             Some(decision) => decision,
-            None => self.at_point(),
+            None => self.at_point(place),
         };
         // The window may as well open after the access as before it.
         let steps = if decision == Decision::Yield { self.random.below(2) } else { 0 };
@@ -232,11 +280,20 @@ impl Policy {
 
     /// Decides whether a thread that has stopped at `place` looks for stores to delay.
     pub fn probe(&mut self, place: u64) -> Option<Probe> {
+        self.budget.visit(!place);
+        if !self.budget.allows_switch() {
+            return None;
+        }
         self.strategy.get().probe(&mut self.random, place)
     }
 
-    fn at_point(&mut self) -> Decision {
-        self.points += 1;
-        self.strategy.get().at_point(&mut self.random, self.points)
+    fn at_point(&mut self, place: u64) -> Decision {
+        let point = self.budget.visit(place);
+        let strategy = self.strategy.get();
+        match strategy.at_point(&mut self.random, point) {
+            Decision::Yield if strategy.yields_rarely() => Decision::Yield,
+            Decision::Yield | Decision::Offer if !self.budget.allows_switch() => Decision::Continue,
+            decision => decision,
+        }
     }
 }

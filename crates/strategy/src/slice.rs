@@ -53,6 +53,12 @@ impl Slice {
         Self { length, last_tick: now.saturating_add(length) }
     }
 
+    /// Makes a new slice at least `length` ticks long.
+    pub fn extend_to(&mut self, length: u64) {
+        self.last_tick = self.last_tick.saturating_add(length.saturating_sub(self.length));
+        self.length = self.length.max(length);
+    }
+
     /// Shortens the slice, for work that takes time but makes few ticks.
     pub fn charge(&mut self, ticks: u64) {
         self.last_tick = self.last_tick.saturating_sub(ticks);

@@ -32,7 +32,7 @@ pub(crate) trait Strategy {
     /// Called when a thread has used up its slice while another one could run.
     fn slice_ended(&mut self) {}
 
-    /// Decides at the process's point with this number, counted from 1. The default lets a new or woken thread take
+    /// Decides at a point. It gets the count of the [numbered](crate::budget) ones. The default lets a new or woken thread take
     /// over if [`Self::choose`] prefers it.
     fn at_point(&mut self, _random: &mut Random, _point: u64) -> Decision {
         Decision::Offer
@@ -56,6 +56,11 @@ pub(crate) trait Strategy {
     /// If the thread yields after the synchronisation that `place` identifies: how many instructions later.
     fn yields_at(&self, _random: &mut Random, _place: u64) -> Option<u64> {
         None
+    }
+
+    /// Whether its yields are so few that they need no budget.
+    fn yields_rarely(&self) -> bool {
+        false
     }
 
     /// Whether another thread is likely to run after [`Decision::Offer`]. Only then is it worth stepping first.

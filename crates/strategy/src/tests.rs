@@ -6,5 +6,5 @@ mod model;
 use crate::{Kind, Parameters};
 
 fn parameters(kind: Kind, seed: u64) -> Parameters {
-    Parameters { kind, seed, process: 0, changes: 0, delay_us: 0, expected_points: 0 }
+    Parameters { kind, seed, process: 0, changes: 0, delay_us: 0, expected_points: 0, switches: 0 }
 }

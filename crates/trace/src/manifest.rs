@@ -154,6 +154,15 @@ pub struct Chaos {
     /// `free` has overwritten its blocks.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub poisons: bool,
+    /// The CPU time of the program and its launcher, in microseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_us: Option<u64>,
+    /// The program was still busy at its timeout.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub was_busy: bool,
+    /// The program's clocks ran this many times more slowly than the kernel's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock_divisor: Option<u32>,
 }
 
 /// How a program failed to end.

@@ -16,7 +16,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("crates/sys", &["interpose", "image", "sync", "linux", "abi"]),
     ("crates/session", &["replay", "record", "mpi"]),
-    ("crates/analyses", &["hunt", "search", "why", "core_dump", "logical", "timeline", "races"]),
+    ("crates/analyses", &["search", "why", "core_dump", "logical", "timeline", "races"]),
     (
         "crates/cli",
         &[

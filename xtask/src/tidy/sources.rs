@@ -34,6 +34,7 @@ const FORBID_UNSAFE: &[&str] = &[
     "crates/session/src/lib.rs",
     "crates/checkpoints/src/lib.rs",
     "crates/analyses/src/lib.rs",
+    "crates/hunt/src/lib.rs",
     "crates/languages/src/lib.rs",
     "crates/gdb/src/lib.rs",
     "crates/library-session/src/lib.rs",

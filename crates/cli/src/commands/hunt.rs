@@ -2,8 +2,10 @@
 
 mod explanation;
 mod fences;
+mod limit;
 mod matches;
 mod report;
+mod summary;
 
 use crate::detector::{self, ForHunt, Settings};
 use crate::exit::{self, ExitWith, OWN_FAILURE, with_exit_code};
@@ -15,12 +17,14 @@ use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use explanation::Attempt;
 use indicatif::{ProgressBar, ProgressStyle};
-use relive_analyses::hunt::Found;
-use relive_analyses::hunt::{Failure, HuntError, HuntOptions, Hunted, RUNS_MAX, Summary, hunt, shrink};
+use limit::Limit;
 use relive_host::cpu_features::CpuLevel;
+use relive_host::launch::signals::is_asked_to_end;
 use relive_host::private_folder;
 use relive_host::procfs::remove_stale_folders;
 use relive_host::program::Program;
+use relive_hunt::Found;
+use relive_hunt::{Failure, HuntError, HuntOptions, Hunted, RUNS_MAX, Summary, TestPrograms, hunt, shrink};
 use relive_session::mpi::Launcher;
 use relive_session::record::random_seed;
 use relive_store::Store;
@@ -35,6 +39,7 @@ use std::time::{Duration, Instant};
 /// The exit status if a run has failed.
 const FOUND: u8 = 66;
 const DEFAULT_RUNS: u64 = 1000;
+const DEFAULT_TIMEOUT: &str = "60s";
 /// The prefix of the folder that holds the runs. The process id follows.
 const SCRATCH_PREFIX: &str = ".hunt.";
 
@@ -52,13 +57,13 @@ pub(crate) struct HuntArgs {
     /// Stop after this many runs [default: 1000, or no limit with --time]
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     runs: Option<u64>,
-    /// Start no run after this time, such as 90s or 10m; --why gets what is left, and at least a quarter of it
+    /// End after this time, such as 90s or 10m, but finish the first run; --why gets what is left, and at least a quarter of it
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     time: Option<Duration>,
-    /// Count a run as failed if it takes longer than this
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, default_value = "60s")]
+    /// Count a run as failed if it takes longer than this, unless only its strategy has slowed it
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, default_value = DEFAULT_TIMEOUT)]
     timeout: Duration,
-    /// The seed of the first run; each further run gets the next number [default: random]
+    /// The first seed; later runs get the next numbers [default: random]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
     /// Make this many runs at a time; they must not share files or ports
@@ -154,7 +159,7 @@ pub(super) fn run(options: &HuntArgs) -> Result<u8> {
     // The trace is moved to its folder at the end, so the runs must be on the same file system.
     let home = named.clone().map_or_else(|| Store::from_environment().map(|store| store.root().to_owned()), Ok)?;
     remove_stale_folders(&home, SCRATCH_PREFIX);
-    let scratch = home.join(format!("{SCRATCH_PREFIX}{}", std::process::id()));
+    let scratch = std::path::absolute(&home)?.join(format!("{SCRATCH_PREFIX}{}", std::process::id()));
     let created = private_folder::create_all(&scratch);
     created.with_context(|| format!("create folder {}", scratch.display()))?;
     let status = hunt_in(&scratch, named.as_deref(), options);
@@ -176,6 +181,7 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
     let settings = HuntOptions {
         relive: &relive,
         command: &options.program,
+        test_programs: None,
         record_options: &options.record_options(),
         scratch,
         runs: runs.unwrap_or(u64::MAX),
@@ -189,30 +195,49 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
         suppressions: &options.suppressions,
         logs_thread_runs: options.why,
     };
-    let bar = bar(runs, options.quiet);
     let start = Instant::now();
-    let hunted = hunt(&settings, &mut || bar.inc(1));
+    let built = with_spinner("building the tests", options.quiet, || TestPrograms::build(&settings));
+    let programs = built.map_err(|signal| ExitWith { code: exit::of_signal(signal), message: String::new() })?;
+    if let (Some(programs), false) = (&programs, options.quiet) {
+        message::say(format_args!("the tests are built; each run starts only {}", programs.names.join(", then ")));
+    }
+    let settings = HuntOptions {
+        command: programs.as_ref().map_or(settings.command, TestPrograms::command),
+        test_programs: programs.as_ref(),
+        time: options.time.map(|time| time.saturating_sub(start.elapsed())),
+        ..settings
+    };
+    hunt_and_report(&settings, start, named, options)
+}
+
+fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Path>, options: &HuntArgs) -> Result<u8> {
+    let bar = bar(Some(settings.runs).filter(|&runs| runs < u64::MAX), options.quiet);
+    let hunted = hunt(settings, &mut || bar.inc(1));
     bar.finish_and_clear();
     let seconds = start.elapsed().as_secs_f64();
     let (hunted, summary) = hunted.map_err(|error| match error {
         HuntError::Record { status, message } => ExitWith { code: status, message }.into(),
         error => anyhow::Error::from(error),
     })?;
+    if !options.quiet {
+        summary::report_dropped(&summary, options);
+    }
     let (status, failure) = match hunted {
         Hunted::Found(found) => {
-            let is_shrunk = options.why && found.failure != Failure::Race;
+            let is_shrunk = options.why && found.failure != Failure::Race && !is_asked_to_end();
             // A failure that comes late is still worth a short explanation.
-            let deadline = options
-                .time
-                .and_then(|time| Instant::now().checked_add(time.saturating_sub(start.elapsed()).max(time / 4)));
+            let share = |time| if options.why { time / 4 } else { Duration::ZERO };
+            let left = options.time.map(|time| time.saturating_sub(start.elapsed()).max(share(time)));
+            let limit = Limit(left.and_then(|left| Instant::now().checked_add(left)));
+            let deadline = limit.for_trials();
             let why = match (is_shrunk, relive_trace::job::is_job(&found.trace)) {
                 (false, _) => None,
                 (true, false) => {
-                    shrink_with_bar(&settings, &found, &summary, deadline, options.quiet).map(Why::Schedule)
+                    shrink_with_bar(settings, &found, &summary, deadline, options.quiet).map(Why::Schedule)
                 }
-                (true, true) => matches::decide(&settings, &found, &summary, deadline, options.quiet).map(Why::Matches),
+                (true, true) => matches::decide(settings, &found, &summary, deadline, options.quiet).map(Why::Matches),
             };
-            (FOUND, report::keep_and_report(&found, why.as_ref(), named, options)?)
+            (FOUND, report::keep_and_report(&found, why.as_ref(), named, limit, options)?)
         }
         Hunted::Interrupted(signal) => (exit::of_signal(signal), Value::Null),
         Hunted::Nothing if options.races && (summary.analysed == 0 || summary.undecided > 0) => {
@@ -225,13 +250,18 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
             "passed": summary.passed, "seconds": seconds, "seed": settings.seed, "failure": failure,
             "analysed": summary.analysed, "races": summary.races, "unconfirmed": summary.candidates,
             "undecided": summary.undecided, "to_decide": summary.to_decide,
+            "dropped": summary.dropped(), "clock_divisor": summary.clock_divisor, "strategies": summary.strategies,
+            "unfinished_seconds": summary.unfinished.map(|age| age.as_secs_f64()),
         }))?;
     }
     if failure.is_null() {
         summary.warnings.iter().for_each(|line| message::say(relive_timeline::printable(line.clone())));
     }
     if status == OWN_FAILURE || failure.is_null() && !options.quiet && !options.json {
-        report_no_failure(&summary, seconds, options);
+        summary::report_no_failure(&summary, seconds, options);
+    }
+    if failure.is_null() {
+        summary::report_unfinished(&summary);
     }
     Ok(status)
 }
@@ -253,38 +283,16 @@ fn shrink_with_bar(
     });
     bar.finish_and_clear();
     let shrunk = shrunk.inspect_err(|error| message::say(format_args!("can't shrink the schedule: {error}"))).ok()?;
-    Some(Attempt { shrunk, runs, deadline, has_passed: summary.passed > 0 })
+    Some(Attempt { shrunk, runs, has_passed: summary.passed > 0 })
 }
 
-fn report_no_failure(summary: &Summary, seconds: f64, options: &HuntArgs) {
-    let runs = output::counted(summary.passed, "run");
-    if options.races && summary.undecided > 0 {
-        message::say(format_args!("undecided: possible races in {} of {runs} ({seconds:.1} s)", summary.undecided));
-        summary.to_decide.iter().for_each(|line| message::say(relive_timeline::printable(line.clone())));
-    } else {
-        message::say(format_args!("no failure in {runs} ({seconds:.1} s)"));
-    }
-    mention_races(summary, options);
-}
-
-fn mention_races(summary: &Summary, options: &HuntArgs) {
-    if let Some(first) = summary.races.first() {
-        let count = output::counted(summary.races.len() as u64, "data race");
-        message::say(format_args!("the runs had {count}; --races makes that a failure, and keeps its trace"));
-        message::say(format_args!("  {}", relive_timeline::printable(first.clone())));
-    }
-    if options.races && summary.analysed < summary.passed {
-        let count = output::counted(summary.passed - summary.analysed, "run");
-        message::say(format_args!(
-            "the race analysis of {count} did not finish; allow more time, or see what `relive races --live` says"
-        ));
-    }
-    if summary.candidates > 0 {
-        let count = output::counted(summary.candidates as u64, "pair");
-        message::say(format_args!(
-            "only locks have ordered {count} of accesses without a common lock; no run made them race"
-        ));
-    }
+/// Does `work`, and says on a terminal what that is.
+fn with_spinner<T>(what: &'static str, quiet: bool, work: impl FnOnce() -> T) -> T {
+    let spinner = if quiet { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
+    spinner.set_message(what);
+    let result = work();
+    spinner.finish_and_clear();
+    result
 }
 
 fn bar(runs: Option<u64>, quiet: bool) -> ProgressBar {

@@ -9,7 +9,7 @@ use crate::recorder::args::{Level, RecordArgs};
 use crate::recorder::record_to_folder;
 use anyhow::{Result, bail};
 use clap::Args;
-use relive_analyses::hunt::Findings;
+use relive_hunt::Findings;
 use relive_session::replay::Allow;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};

@@ -1,7 +1,7 @@
 //! The options of `relive record --chaos`, which makes one run of the kind that `relive hunt` repeats.
 
 use clap::Args;
-use relive_analyses::hunt::Request;
+use relive_hunt::Request;
 use relive_session::record::{Chaos, Plan, random_seed};
 use std::time::Duration;
 

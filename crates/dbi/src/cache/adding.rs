@@ -44,6 +44,12 @@ impl Cache {
         wanted: Wanted,
         is_step: bool,
     ) -> Result<u32, Error> {
+        if !is_step
+            && self.adopt_library(&sources.host, wanted.start)
+            && let Some(number) = self.variant(wanted)
+        {
+            return Ok(number);
+        }
         let mut decoded = self.decoded.take().expect("one block is translated at a time");
         let block = &mut decoded[0];
         let kind = self.decode(&sources.host, block, wanted.start, is_step);
@@ -179,14 +185,20 @@ impl Cache {
             assert!(!stub.is_full(), "an exit stub must fit its place");
         }
         self.make_reachable(number);
-        for exit in first_exit..self.exits.len() {
-            let out = self.exits[exit].out;
+        self.link_exits(number);
+        Ok(number)
+    }
+
+    /// Links those exits of block `number` whose targets are in the cache.
+    pub(super) fn link_exits(&mut self, number: u32) {
+        let mut exit = self.fragments[number as usize].first_exit;
+        while let Some(&Exit { out, .. }) = self.exits.get(exit as usize).filter(|it| it.fragment == number) {
             if matches!(out.kind, ExitKind::Block(_))
                 && let Some(to) = self.variant(Wanted::by(&out))
             {
-                self.link(exit as u32, to);
+                self.link(exit, to);
             }
+            exit += 1;
         }
-        Ok(number)
     }
 }

@@ -47,6 +47,14 @@ impl Lists {
         }
     }
 
+    /// Whether a listed block starts in the page of `address`.
+    pub(super) fn has_page_of(&self, address: u64, fragments: &[Fragment]) -> bool {
+        let first = self.first[(address / PAGE) as usize % Self::COUNT].wrapping_sub(1);
+        let mut listed =
+            core::iter::successors(fragments.get(first as usize), |it| fragments.get(it.next_in_page as usize));
+        listed.any(|fragment| fragment.start / PAGE == address / PAGE)
+    }
+
     /// Empties a list, and returns its first block, or `NONE`.
     pub(super) fn take(&mut self, list: usize) -> u32 {
         // An empty list is not written to, so that its page stays untouched.

@@ -2,9 +2,10 @@
 //!
 //! The file has the cache's memory as it is, so it suits only an engine with the same code at the same addresses. It also has
 //! the program's bytes for each block. A block that is read back stays unreachable unless the program has those bytes there
-//! again.
+//! again, at once or when it has loaded their library.
 
 use super::adding::MANY_BLOCKS;
+use super::pages::Lists;
 use super::{Cache, Fragment, NONE};
 use crate::decode::SOURCE_BYTES;
 use crate::host::Host;
@@ -39,6 +40,12 @@ unsafe fn transfer(call: usize, fd: u32, parts: &[Range<usize>], mut offset: usi
         offset += part.len();
         done.cast_unsigned() == part.len()
     })
+}
+
+impl Fragment {
+    fn can_be_adopted(&self) -> bool {
+        !self.flushed && !self.checked && self.source != NONE
+    }
 }
 
 impl Cache {
@@ -133,6 +140,9 @@ impl Cache {
         self.fragments[number as usize] =
             Fragment { flushed: true, is_listed: false, is_in_table: false, older: NONE, ..saved };
         if !self.is_still_right(host, &saved) {
+            if saved.can_be_adopted() && self.layout.code_kind(saved.start).is_none() {
+                self.unmapped.add(number, &mut self.fragments[number as usize]);
+            }
             return self.unlink_arrivals(number);
         }
         self.make_reachable(number);
@@ -141,8 +151,36 @@ impl Cache {
         }
     }
 
+    /// Adopts the loaded blocks of the mapping around `address`, if it has appeared since. Returns whether there were any.
+    pub(super) fn adopt_library(&mut self, host: &impl Host, address: u64) -> bool {
+        if !self.unmapped.has_page_of(address, &self.fragments) {
+            return false;
+        }
+        let Some(mapping) = self.layout.code_ranges().find(|range| range.contains(&address)) else { return false };
+        // A list through `older`, which a reachable block does not use.
+        let mut adopted = NONE;
+        for list in Lists::of(&mapping) {
+            let mut number = self.unmapped.take(list);
+            while let Some(fragment) = self.fragments.get_mut(number as usize) {
+                let next = fragment.next_in_page;
+                fragment.flushed = false;
+                fragment.is_in_table = fragment.prologue.is_pad();
+                self.adopt(host, number);
+                if !self.fragments[number as usize].flushed {
+                    self.fragments[number as usize].older = core::mem::replace(&mut adopted, number);
+                }
+                number = next;
+            }
+        }
+        while adopted != NONE {
+            self.link_exits(adopted);
+            adopted = core::mem::replace(&mut self.fragments[adopted as usize].older, NONE);
+        }
+        true
+    }
+
     fn is_still_right(&mut self, host: &impl Host, saved: &Fragment) -> bool {
-        if saved.flushed || saved.checked || saved.source == NONE {
+        if !saved.can_be_adopted() {
             return false;
         }
         let range = saved.start..saved.end;

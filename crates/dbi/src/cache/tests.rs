@@ -6,6 +6,7 @@ use crate::decode::Flow;
 use crate::error::Error;
 use crate::host::Host;
 use crate::inserter::Inserter;
+use crate::layout::Rights;
 use crate::register::Gpr;
 use crate::spill_area::{Area, Context};
 use crate::tool::{Plain, Site, Tool, Treatment};
@@ -29,6 +30,10 @@ impl Host for Bytes {
         let count = from.len().min(into.len());
         into[..count].copy_from_slice(&from[..count]);
         count
+    }
+
+    unsafe fn read_directly(&self, address: u64, into: &mut [u8]) -> usize {
+        self.read(address, into)
     }
 
     fn is_outside(&self, address: u64) -> bool {
@@ -228,4 +233,26 @@ fn a_saved_block_is_used_again_only_for_the_same_bytes() {
         assert!(!cache.load(&code(1), fd as u32));
     }
     assert_eq!(cache.block_count(), 0);
+}
+
+#[test]
+fn a_saved_block_is_used_again_when_its_library_is_loaded() {
+    let code = |value: u8| Bytes { start: 0x1000, bytes: vec![0xB8, value, 0, 0, 0, 0xC3] };
+    let mut cache = new_cache();
+    let saved = look_up(&mut cache, code(1), &Plain).expect("a block");
+    // SAFETY: the name is a C string.
+    let fd = unsafe { libc::memfd_create(c"cache".as_ptr(), 0) } as u32;
+    assert!(cache.save(&code(1), fd, usize::MAX));
+    cache.layout.known = true;
+    for (value, blocks) in [(1, 1), (2, 2)] {
+        cache.layout.map(&(0x1000..0x2000), Rights::NONE, false);
+        // SAFETY: no thread runs in the cache, which has written the file itself.
+        unsafe {
+            cache.empty();
+            assert!(cache.load(&code(value), fd));
+        }
+        cache.layout.map(&(0x1000..0x2000), Rights::new(true, false, true), false);
+        let found = look_up(&mut cache, code(value), &Plain).expect("a block");
+        assert_eq!((found == saved, cache.block_count()), (value == 1, blocks));
+    }
 }

@@ -4,6 +4,7 @@
 //! divided into *shares*, and a block's address chooses the share that it uses. A thread leaves the cache when a share
 //! runs out. The dispatcher then divides the rest of the budget anew, or finds that there is none.
 
+use super::Countdowns;
 use crate::context_switch;
 use crate::spill_area::{CONTEXT, PROGRESS, VECTORS};
 use core::arch::asm;
@@ -66,6 +67,8 @@ pub struct Progress {
     pub owner: AtomicUsize,
     /// Null, or a futex word that is incremented when a signal interrupts the translator in this thread.
     pub interrupt: AtomicPtr<AtomicU32>,
+    /// When the thread stops at each point.
+    pub countdowns: Countdowns,
 }
 
 impl Progress {

@@ -39,7 +39,8 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         let block = self.block;
         let mut run_start = block.start;
         let scheduler = self.params.host.scheduler();
-        let has_named = scheduler.is_some_and(|scheduler| scheduler.names_instructions(&(block.start..block.end())));
+        let has_named =
+            scheduler.is_some_and(|it| it.has_points_at_stores() || it.names_instructions(&(block.start..block.end())));
         for index in block.indices(has_named) {
             let instruction = &block.instructions()[index];
             let flow = block.flows()[index];
@@ -53,7 +54,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
             run_start = instruction.next_ip();
             self.w.at_instruction((instruction.ip() - block.start) as u16);
             if is_point {
-                self.call_out(ExitKind::Point, instruction.ip(), instruction.next_ip());
+                self.point(instruction);
             }
             self.instruction(index, if is_emulated { Treatment::Event } else { Treatment::Copy }, None);
         }
@@ -93,7 +94,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
                 self.call_out(ExitKind::CleanCall, instruction.ip(), instruction.next_ip());
             }
             if is_point {
-                self.call_out(ExitKind::Point, instruction.ip(), instruction.next_ip());
+                self.point(instruction);
             }
             self.instruction(index, treatment, Some(&live));
         }
@@ -122,7 +123,8 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         let Some(scheduler) = self.params.host.scheduler() else { return false };
         let ip = instruction.ip();
         match instruction.mnemonic() {
-            _ if self.params.is_step || self.params.role == Role::Suspended => false,
+            _ if self.params.role == Role::Suspended => false,
+            _ if self.params.is_step && self.countdown(ip).is_none() => false,
             _ if scheduler.is_breakpoint(ip) => true,
             _ if flow != Flow::Next || self.params.role == Role::Uncounted => false,
             Mnemonic::Pause => scheduler.is_point(ip, PointKind::Pause),

@@ -20,6 +20,16 @@ pub(crate) fn may_be_point(address: u64) -> bool {
     address.is_multiple_of(13)
 }
 
+/// The countdown of the points at which no thread stops. That of the others stays at zero.
+const LONG_COUNTDOWN: usize = relive_dbi::COUNTDOWN_DEPTHS;
+
+/// Called before each run.
+pub(crate) fn start_long_countdown(progress: &Progress) {
+    for depth in 0..relive_dbi::COUNTDOWN_DEPTHS as u64 {
+        progress.countdowns.get(LONG_COUNTDOWN, depth).left.store(u16::MAX, std::sync::atomic::Ordering::Relaxed);
+    }
+}
+
 /// How far a thread may go.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Order {
@@ -106,11 +116,15 @@ impl Scheduler for RandomHost {
     }
 
     fn is_point(&self, address: u64, kind: PointKind) -> bool {
-        self.steps && kind != PointKind::Pause && may_be_point(address)
+        self.steps && kind != PointKind::Pause && (may_be_point(address) || address.is_multiple_of(7))
     }
 
     fn is_breakpoint(&self, _address: u64) -> bool {
         false
+    }
+
+    fn countdown(&self, address: u64) -> Option<usize> {
+        if may_be_point(address) { address.is_multiple_of(2).then_some(0) } else { Some(LONG_COUNTDOWN) }
     }
 
     fn names_instructions(&self, _code: &std::ops::Range<u64>) -> bool {

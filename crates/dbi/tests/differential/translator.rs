@@ -117,6 +117,7 @@ impl<T: Tool> Translator<T> {
         };
         let mut random = Random(seed);
         let budget = if disturbance.stops { random.below(4) } else { BUDGET_MAX.into() };
+        crate::scheduler::start_long_countdown(progress());
         progress().allow(budget);
         let host = self.engine.host();
         *host.script.lock().unwrap() =

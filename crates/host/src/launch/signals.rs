@@ -14,6 +14,7 @@ use rustix::process::Signal;
 use std::cell::Cell;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// The signals that terminate a program by default and that users commonly send.
 const BLOCKED: [Signal; 6] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
@@ -34,6 +35,13 @@ const TERMINATING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal
 /// `SI_KERNEL`, the `si_code` of a signal from the terminal. The whole foreground process group gets it, including the
 /// program.
 const FROM_KERNEL: i32 = 0x80;
+
+static IS_ASKED_TO_END: AtomicBool = AtomicBool::new(false);
+
+/// Whether any guard has read a termination signal. A command with several stages then starts no further one.
+pub fn is_asked_to_end() -> bool {
+    IS_ASKED_TO_END.load(Relaxed)
+}
 
 thread_local! {
     /// The thread's mask before its outermost guard. A search runs replays, which have guards of their own.
@@ -123,6 +131,7 @@ impl BlockedSignals {
             self.last.set(Some(number));
             if TERMINATING.map(Signal::as_raw).contains(&number) && self.ignored & bit_of(number) == 0 {
                 self.termination_signal.set(Some(number));
+                IS_ASKED_TO_END.store(true, Relaxed);
             }
             if code != FROM_KERNEL && !is_descendant(sender) {
                 numbers.push(number);

@@ -277,7 +277,7 @@ fn recorder_no_signals(clock: u64) -> Option<&'static Thread> {
         upcalls::init_fork_child(thread);
     }
     if tls::get::<{ tls::SLOW_PATH }>() & slow_path::CHAOS != 0 {
-        schedule::request_point(thread);
+        schedule::request_point_at_event(thread);
     }
     (!thread.header.get().is_null()).then_some(thread)
 }

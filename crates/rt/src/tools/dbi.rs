@@ -76,7 +76,7 @@ impl Host for Process {
     }
 
     fn open_saved_cache(&self, key: u64) -> Option<u32> {
-        saved::open(key)
+        saved::open(key ^ u64::from(self.scheduler().is_some_and(Scheduler::has_points_at_stores)))
     }
 
     fn process_ends(&self) {
@@ -223,6 +223,12 @@ pub(crate) fn flush(range: &Range<u64>) {
     unsafe { WATCHING.load(Ordering::Relaxed).as_ref() }.inspect(|engine| _ = engine.flush(range));
     // SAFETY: as above.
     unsafe { PLAIN.load(Ordering::Relaxed).as_ref() }.inspect(|engine| _ = engine.flush(range));
+}
+
+/// Whether a recorded program may be able to execute the byte at `address`. Must run natively.
+pub(crate) fn may_be_code(address: u64) -> bool {
+    // SAFETY: the pointer is null, or the engine lives for ever.
+    unsafe { PLAIN.load(Ordering::Relaxed).as_ref() }.is_none_or(|engine| engine.may_be_code(address))
 }
 
 /// Called natively just before the process exits.

@@ -1,27 +1,17 @@
-//! `--chaos`: the launcher's side of an adversarial schedule. It turns a seed into a strategy, and ends a run that
-//! deadlocks or takes too long.
+//! `--chaos`: the launcher's side of an adversarial schedule. It turns a seed into a strategy.
 
-use super::probe::Probe;
-use relive_host::launch::signals::BlockedSignals;
-use relive_host::procfs;
-use relive_host::sampler::Sampler;
+use super::hangs::Ending;
+use relive_sys::linux::clock;
 use relive_trace::control::Control;
 use relive_trace::control::rank::chaos::{DELAYS, MATCHES, UNBUFFERED};
-use relive_trace::control::scheduler::{Scheduler, option, strategy};
+use relive_trace::control::scheduler::{option, program_key, strategy};
 use relive_trace::manifest::{self, Hang};
+use relive_trace::script::source;
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::hash::{BuildHasher, RandomState};
-use std::path::Path;
-use std::sync::atomic::Ordering::{Acquire, Relaxed};
-use std::time::{Duration, Instant};
-
-/// How often the launcher looks for a deadlock.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// How long every thread must wait in a process that handles signals, before the probe decides whether one may come.
-const SIGNAL_GRACE: Duration = Duration::from_secs(1);
-/// The first probe comes after twice the time of the longest run that has passed, or else after this time.
-const FIRST_PROBE: Duration = Duration::from_millis(300);
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 /// The strategies that successive seeds select, each with its number of changes. For priorities that number is the
 /// depth of PCT minus one. A bug of depth 1 needs no strategy of its own, because a deeper run finds it too.
@@ -71,6 +61,14 @@ pub struct Plan {
     pub random: Option<String>,
     /// How long the longest run has taken that has passed.
     pub longest_run: Option<Duration>,
+    /// Unless this is 0, the run gets the plain strategy after this time, and as much again if it is busy at its timeout.
+    pub overtime: Duration,
+    /// How many switches each process may spread over its points, or 0 for the number of a short run.
+    pub switches: u64,
+    /// The names of the programs that get the plain strategy.
+    pub spared: Vec<String>,
+    /// The program's clocks run this many times more slowly than the kernel's.
+    pub clock_divisor: Option<u32>,
     /// What chooses the schedule.
     pub steering: Steering,
     /// The path of a [script file](relive_trace::script), in which the run logs its turns.
@@ -85,6 +83,8 @@ pub enum Steering {
     /// The seed.
     #[default]
     Seed,
+    /// The threads take turns, as in an ordinary serial recording.
+    Plain,
     /// Another seed.
     OtherSeed(u64),
     /// The script.
@@ -120,6 +120,7 @@ impl Chaos {
     fn strategy(&self) -> (u32, u32) {
         let seed = self.schedule_seed();
         match (self.plan.steering, STRATEGIES[(seed % STRATEGIES.len() as u64) as usize]) {
+            (Steering::Plain, _) => (strategy::PLAIN, 0),
             (Steering::Script, _) => (strategy::SCRIPT, 0),
             (Steering::Delay { passing, .. }, _) => (strategy::DELAYED_ACCESS, passing),
             (Steering::RaceOrder, _) => (strategy::RACE_ORDER, 0),
@@ -165,6 +166,16 @@ impl Chaos {
         for (slot, byte) in shared.script_path.iter().zip(path.bytes()) {
             slot.store(byte, Relaxed);
         }
+        shared.switches.store(self.plan.switches, Relaxed);
+        for (word, name) in shared.spared.iter().zip(&self.plan.spared) {
+            word.store(program_key(name.as_bytes()), Relaxed);
+        }
+        if let Some(divisor) = self.plan.clock_divisor {
+            shared.clock_divisor.store(divisor, Relaxed);
+            for id in (0..source::CLOCKS).filter(|id| !source::CPU_CLOCKS.contains(id)) {
+                shared.clock_origins[id].store(clock::now(id), Relaxed);
+            }
+        }
         shared.changes.store(changes, Relaxed);
         for &(slot, points) in &self.plan.expected_points {
             shared.expected_points[usize::from(slot)].store(points, Relaxed);
@@ -182,14 +193,10 @@ impl Chaos {
         }
     }
 
-    /// Describes the finished run for the manifest.
-    pub(super) fn described(&self, control: &Control, hang: Option<Hang>) -> manifest::Chaos {
-        if control.rank.chaos.load(Relaxed) != 0 {
-            return self.described_for_job(hang);
-        }
-        let counts = control.scheduler.chaos.points.iter().map(|points| points.load(Relaxed));
-        let process_points: Vec<_> = (0..=u8::MAX).zip(counts).filter(|&(_, points)| points != 0).collect();
-        let strategy = match self.strategy() {
+    /// The name of the strategy, unless the program is an MPI job.
+    pub fn strategy_name(&self) -> String {
+        match self.strategy() {
+            (strategy::PLAIN, _) => "plain".to_owned(),
             (strategy::UNIFORM, _) => "uniform".to_owned(),
             (strategy::STARVATION, _) => "starvation".to_owned(),
             (strategy::SLOW_THREADS, _) => "slow threads".to_owned(),
@@ -201,50 +208,32 @@ impl Chaos {
             (strategy::RACE_ORDER, _) => "order of races".to_owned(),
             (strategy::FEW_OBJECTS, _) => "few objects".to_owned(),
             (_, changes) => format!("PCT depth {}", changes + 1),
-        };
+        }
+    }
+
+    /// Whether the strategy lets threads sleep that could run.
+    pub(super) fn delays_threads(&self) -> bool {
+        matches!(self.strategy().0, strategy::STARVATION | strategy::SLOW_THREADS | strategy::DELAYED_ACCESS)
+    }
+
+    /// Describes the finished run for the manifest.
+    pub(super) fn described(&self, control: &Control, ending: Ending) -> manifest::Chaos {
+        let Ending { hang, was_busy, cpu_time } = ending;
+        if control.rank.chaos.load(Relaxed) != 0 {
+            return self.described_for_job(hang);
+        }
+        let counts = control.scheduler.chaos.points.iter().map(|points| points.load(Relaxed));
+        let process_points: Vec<_> = (0..=u8::MAX).zip(counts).filter(|&(_, points)| points != 0).collect();
         manifest::Chaos {
             seed: self.seed,
-            strategy,
+            strategy: self.strategy_name(),
+            cpu_us: Some(cpu_time.as_micros() as u64),
+            was_busy,
+            clock_divisor: self.plan.clock_divisor,
             points: process_points.iter().map(|&(_, points)| points).max().unwrap_or(0),
             process_points,
             hang,
             poisons: self.options() & option::POISONS != 0,
         }
-    }
-}
-
-/// Watches one run for a hang.
-#[derive(Debug)]
-pub(super) struct HangWatch {
-    deadline: Option<Instant>,
-    /// Follows the scheduler's count of state changes while every thread of some process waits.
-    waiting: Sampler<Option<u64>>,
-    probe: Probe,
-}
-
-impl HangWatch {
-    pub(super) fn start(chaos: &Chaos, folder: &Path, manifest: &manifest::Manifest) -> Self {
-        let now = Instant::now();
-        let due = chaos.plan.longest_run.map_or(FIRST_PROBE, |longest| longest * 2);
-        let probe = Probe::new(&chaos.probe, folder, manifest, due);
-        Self { probe, deadline: chaos.timeout.and_then(|timeout| now.checked_add(timeout)), waiting: Sampler::new(now) }
-    }
-
-    pub(super) fn poll(&mut self, scheduler: &Scheduler, blocked: &BlockedSignals) -> Option<Hang> {
-        let now = Instant::now();
-        let pid = scheduler.deadlock.load(Acquire);
-        let changes = scheduler.arrivals.load(Relaxed);
-        // A process may end while all its threads wait, as when its parent kills it.
-        let all_wait = pid != 0 && procfs::alive(pid);
-        self.waiting.sample(all_wait.then_some(changes), now);
-        let is_stuck = if all_wait && scheduler.may_be_signalled.load(Relaxed) == 0 {
-            true
-        } else {
-            (!all_wait || self.waiting.standstill(now) >= SIGNAL_GRACE) && self.probe.poll(scheduler, blocked)
-        };
-        if is_stuck {
-            return Some(Hang::Deadlock);
-        }
-        self.deadline.is_some_and(|deadline| now >= deadline).then_some(Hang::Timeout)
     }
 }

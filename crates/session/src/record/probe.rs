@@ -24,6 +24,13 @@ const IS_STUCK: Outcome = Outcome::Exited(66);
 /// The time that the command gets to remove its files.
 const GRACE: Duration = Duration::from_secs(1);
 
+/// Whether a thread under the scheduler is in `state`.
+pub(super) fn has_member(scheduler: &Scheduler, state: u32) -> bool {
+    let mut members = scheduler.members.iter().take(scheduler.used.load(Relaxed) as usize);
+    // The entry of a process that has ended stays until the table is swept.
+    members.any(|it| it.state.load(Relaxed) == state && procfs::exists(it.pid.load(Relaxed)))
+}
+
 #[derive(Debug)]
 pub(super) struct Probe {
     command: Vec<OsString>,
@@ -60,13 +67,9 @@ impl Probe {
             self.due = self.started.elapsed() * 2;
             return outcome.is_ok_and(|outcome| outcome == IS_STUCK);
         }
-        let members = scheduler.members.iter().take(scheduler.used.load(Relaxed) as usize);
-        // The entry of a process that has ended stays until the table is swept.
-        let has =
-            |state| members.clone().any(|it| it.state.load(Relaxed) == state && procfs::exists(it.pid.load(Relaxed)));
-        self.busy = self.busy << 1 | u32::from(has(member::RUNNABLE));
+        self.busy = self.busy << 1 | u32::from(has_member(scheduler, member::RUNNABLE));
         let is_idle = self.busy.count_ones() < SAMPLES / BUSY_SHARE;
-        if is_idle && self.started.elapsed() >= self.due && has(member::WAITING) {
+        if is_idle && self.started.elapsed() >= self.due && has_member(scheduler, member::WAITING) {
             self.start(blocked);
         }
         false

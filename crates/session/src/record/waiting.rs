@@ -1,6 +1,6 @@
 //! Waits for a recorded program to end, and acts on the limits and hangs that come first.
 
-use super::chaos::{self, HangWatch};
+use super::hangs::{self, HangWatch};
 use super::{Cut, RecordOptions, closing};
 use crate::mpi::NestedJob;
 use relive_host::launch::signals::BlockedSignals;
@@ -9,7 +9,7 @@ use relive_host::{procfs, syscalls};
 use relive_service::Service;
 use relive_service::control_block::ControlBlock;
 use relive_service::limits::{self, Limit, Limits};
-use relive_trace::manifest::{Hang, Manifest};
+use relive_trace::manifest::Manifest;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -30,9 +30,7 @@ pub(super) struct Session<'a> {
     /// The limit that ended the recording, if any.
     reached: Option<Limit>,
     pub(super) cut: Cut,
-    hang_watch: Option<HangWatch>,
-    /// Why the program was killed, if it was.
-    pub(super) hang: Option<Hang>,
+    pub(super) hang_watch: Option<HangWatch>,
     /// The MPI job because of which the program was killed, if it was.
     pub(super) job: Option<NestedJob>,
 }
@@ -56,7 +54,6 @@ impl<'a> Session<'a> {
             reached: None,
             cut: Cut::default(),
             hang_watch: options.chaos.map(|chaos| HangWatch::start(chaos, folder, manifest)),
-            hang: None,
             job: None,
         }
     }
@@ -72,7 +69,7 @@ impl<'a> Session<'a> {
         loop {
             let alarm = (self.reached.is_none() && self.job.is_none()).then(|| self.service.alarm());
             let left = |session: &Self, start| limits::time_left(&session.limits, start, session.reached);
-            let poll = self.hang_watch.as_ref().map(|_| chaos::POLL_INTERVAL);
+            let poll = self.hang_watch.as_ref().map(|_| hangs::POLL_INTERVAL);
             let limit = match watched.wait(blocked, alarm, left(self, start).into_iter().chain(poll).min())? {
                 Woken::Ended(outcome) => {
                     self.wait_for_others(blocked, outcome, start, on_limit);
@@ -100,12 +97,12 @@ impl<'a> Session<'a> {
 
     /// Under `--chaos`, kills all processes of a program that has deadlocked or has run for too long.
     fn end_if_hung(&mut self, watched: &SupervisedChild, blocked: &BlockedSignals) -> bool {
-        let hang = self.hang_watch.as_mut().and_then(|watch| watch.poll(&self.shared.control().scheduler, blocked));
-        if hang.is_some() {
-            (self.hang, self.hang_watch) = (hang, None);
+        let has_hung =
+            self.hang_watch.as_mut().is_some_and(|watch| watch.poll(&self.shared.control().scheduler, blocked));
+        if has_hung {
             self.kill_all(watched);
         }
-        hang.is_some()
+        has_hung
     }
 
     /// Kills all processes if one of them is about to start an MPI job.

@@ -1,16 +1,13 @@
 //! Preempts threads just after a load has passed one of their stores, and lets the others run for a while.
 //!
 //! A thread finds such a place by single steps, which are slow. So it looks mostly where it has seldom looked, and the
-//! steps of a run grow only with its points.
+//! run's [budget](crate::budget) pays for each search.
 
 use super::Strategy;
 use crate::random::{self, Random};
 use crate::runnable::{Candidate, Runnable};
 use crate::{Decision, Probe, slice};
 
-/// The probes that a run may make at its start, and the occasions that pay for one more.
-const FIRST_PROBES: u64 = 300;
-const OCCASIONS_PER_PROBE: u64 = 16;
 /// The n-th occasion at a place is taken with the probability `EAGERNESS / (EAGERNESS + n)`.
 const EAGERNESS: u64 = 6;
 const PLACES: usize = 512;
@@ -19,7 +16,6 @@ const PLACES: usize = 512;
 pub(crate) struct DelayedStores {
     slice_doublings: u64,
     points_per_yield: u64,
-    credit: u64,
     /// The occasions that pass without a switch. The others need time to act on what they cannot see yet.
     calm: u64,
     occasions: [u16; PLACES],
@@ -30,7 +26,6 @@ impl DelayedStores {
         Self {
             slice_doublings: random.below(4),
             points_per_yield: 4 << random.below(5),
-            credit: FIRST_PROBES * OCCASIONS_PER_PROBE,
             calm: 0,
             occasions: [0; PLACES],
         }
@@ -46,13 +41,6 @@ impl Strategy for DelayedStores {
         slice::random_length(random, self.slice_doublings)
     }
 
-    fn slice_ended(&mut self) {
-        // Short slices would make a long computation crawl.
-        if self.credit.is_multiple_of(64) {
-            self.slice_doublings += 1;
-        }
-    }
-
     fn at_point(&mut self, random: &mut Random, point: u64) -> Decision {
         if self.calm == 0 && random.one_in(self.points_per_yield + point / 64) {
             Decision::Yield
@@ -62,7 +50,6 @@ impl Strategy for DelayedStores {
     }
 
     fn probe(&mut self, random: &mut Random, place: u64) -> Option<Probe> {
-        self.credit += 1;
         if self.calm > 0 {
             self.calm -= 1;
             return None;
@@ -73,7 +60,6 @@ impl Strategy for DelayedStores {
         if random.below(EAGERNESS + u64::from(*occasions)) >= EAGERNESS {
             return None;
         }
-        self.credit = self.credit.checked_sub(OCCASIONS_PER_PROBE)?;
         self.calm = (1 << random.below(7)) - 1;
         let [stores, loads] = [3, 4].map(|doublings| 1 << random.below(doublings));
         Some(Probe { passed_stores: random.below(stores), loads: 1 + random.below(2 * loads) })

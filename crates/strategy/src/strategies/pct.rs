@@ -30,6 +30,10 @@ impl Strategy for Pct {
     }
 
     fn at_point(&mut self, _random: &mut Random, point: u64) -> Decision {
-        if self.changes.contains(point) { Decision::Yield } else { Decision::Offer }
+        if self.changes.take(point) { Decision::Yield } else { Decision::Offer }
+    }
+
+    fn yields_rarely(&self) -> bool {
+        true
     }
 }

@@ -49,7 +49,7 @@ impl Strategy for SlowThreads {
     }
 
     fn at_point(&mut self, random: &mut Random, point: u64) -> Decision {
-        if self.changes.contains(point) {
+        if self.changes.take(point) {
             self.fast = Some(self.running);
         }
         let is_slow = self.fast.is_some_and(|fast| fast != self.running);

@@ -28,7 +28,7 @@ impl Strategy for Starvation {
     }
 
     fn at_point(&mut self, random: &mut Random, point: u64) -> Decision {
-        if self.changes.contains(point) {
+        if self.changes.take(point) {
             return Decision::Delay(DELAY_US_MIN << random.below(DELAY_DOUBLINGS_MAX + 1));
         }
         self.walk.at_point(random, point)

@@ -25,7 +25,11 @@ fn digest(parameters: Parameters) -> u64 {
         answers.push(chosen.map_or(u64::MAX, u64::from));
         queue.push(Candidate { index, arrival: index.into(), priority: policy.first_priority() });
         answers.push(policy.slice(0).left(0));
-        for planned in [policy.at_synchronisation(0), policy.at_access(index.into()), policy.at_slice_end()] {
+        for planned in [
+            policy.at_synchronisation(index.into(), || 0),
+            policy.at_access(index.into(), index.into()),
+            policy.at_slice_end(),
+        ] {
             answers.push(planned.steps);
             answers.push(match planned.decision {
                 Decision::Continue => 0,
@@ -51,6 +55,7 @@ fn a_seed_keeps_its_decisions() {
                 changes: seed as u32 % 4,
                 expected_points: seed % 3 * 20,
                 delay_us: 5,
+                switches: 0,
             });
         }
         assert_eq!(hash, expected, "{kind:?}");
@@ -74,10 +79,11 @@ fn extreme_inputs_reach_no_assertion() {
                 changes: u32::MAX,
                 expected_points: extreme,
                 delay_us: extreme,
+                switches: extreme,
             };
             digest(parameters);
             let mut policy = Policy::new(parameters);
-            policy.at_access(extreme);
+            policy.at_access(extreme, extreme);
             assert!(!policy.slice(extreme).is_over(extreme));
         }
     }
@@ -133,7 +139,7 @@ fn starvation_can_delay_a_thread_at_each_expected_point() {
         let mut policy =
             Policy::new(Parameters { changes: 1, expected_points: 10, ..parameters(Kind::Starvation, seed) });
         for point in 1..=20 {
-            if let Decision::Delay(microseconds) = policy.at_synchronisation(0).decision {
+            if let Decision::Delay(microseconds) = policy.at_synchronisation(0, || 0).decision {
                 points.insert(point);
                 delays.insert(microseconds);
             }
@@ -151,7 +157,7 @@ fn slow_threads_are_delayed_for_a_limited_time_and_the_fast_one_never() {
         let mut slept = [0; 2];
         for index in [1, 0].repeat(2000) {
             policy.set_running(index);
-            if let Decision::Delay(microseconds) = policy.at_synchronisation(0).decision {
+            if let Decision::Delay(microseconds) = policy.at_synchronisation(0, || 0).decision {
                 slept[index as usize] += microseconds;
             }
         }
@@ -163,7 +169,7 @@ fn slow_threads_are_delayed_for_a_limited_time_and_the_fast_one_never() {
 fn a_thread_yields_on_both_sides_of_a_racing_access_and_mostly_early() {
     for steps in [0, 1] {
         let wanted = Planned { decision: Decision::Yield, steps };
-        let decide = |seed, hits| Policy::new(parameters(Kind::RacingAccesses, seed)).at_access(hits);
+        let decide = |seed, hits| Policy::new(parameters(Kind::RacingAccesses, seed)).at_access(0, hits);
         let early = (0..2000).filter(|&seed| decide(seed, 1) == wanted).count();
         let late = (0..2000).filter(|&seed| decide(seed, 50) == wanted).count();
         assert!(late > 0 && early > 5 * late, "{early} early and {late} late");
@@ -174,7 +180,7 @@ fn a_thread_yields_on_both_sides_of_a_racing_access_and_mostly_early() {
 fn only_the_chosen_arrival_at_an_access_is_delayed() {
     let mut policy = Policy::new(Parameters { changes: 1, delay_us: 7, ..parameters(Kind::DelayedAccess, 1) });
     assert_eq!(
-        [1, 1, 2].map(|hits| policy.at_access(hits).decision),
+        [1, 1, 2].map(|hits| policy.at_access(0, hits).decision),
         [Decision::Continue, Decision::Delay(7), Decision::Continue]
     );
 }
@@ -182,8 +188,9 @@ fn only_the_chosen_arrival_at_an_access_is_delayed() {
 #[test]
 fn threads_yield_only_at_the_chosen_objects_and_not_always_there() {
     let mut policy = Policy::new(parameters(Kind::FewObjects, 1));
-    let mut yields =
-        |object: u64| (0..200).filter(|_| policy.at_synchronisation(object << 12).decision == Decision::Yield).count();
+    let mut yields = |object: u64| {
+        (0..200).filter(|_| policy.at_synchronisation(0, || object << 12).decision == Decision::Yield).count()
+    };
     let chosen: Vec<usize> = (0..100).map(&mut yields).filter(|&count| count > 0).collect();
     assert!((5..70).contains(&chosen.len()) && chosen.iter().all(|count| (60..140).contains(count)), "{chosen:?}");
 }

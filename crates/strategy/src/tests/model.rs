@@ -36,7 +36,7 @@ fn run(parameters: Parameters, threads: u32, steps: usize) -> Vec<Step> {
         while decision == Decision::Continue && done[thread] < steps {
             order.push((index, done[thread]));
             done[thread] += 1;
-            decision = policy.at_synchronisation(done[thread] as u64).decision;
+            decision = policy.at_synchronisation(done[thread] as u64, || done[thread] as u64).decision;
         }
         queue[thread].arrival = u64::from(threads) + order.len() as u64;
         if decision == Decision::Yield {

@@ -63,6 +63,12 @@ pub fn program_stack_pointer() -> Option<usize> {
     Some(tls::get::<{ tls::OUTER }>()).filter(|&outer| outer != 0)
 }
 
+/// The return address of the frame in which the calling thread left the program's stack.
+pub fn program_return_address() -> Option<usize> {
+    // SAFETY: the thread has left that stack below a saved frame pointer and a return address, and the frame still exists.
+    program_stack_pointer().map(|left| unsafe { (left as *const usize).add(1).read_unaligned() })
+}
+
 /// Whether the range is certainly readable and writable: it lies on the runtime stack, or in the page where the thread
 /// left the program's stack. Most masks and lengths that system calls point to do, which saves the two extra system
 /// calls of a checked access.

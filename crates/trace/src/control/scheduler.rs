@@ -9,6 +9,8 @@ pub const MEMBERS: usize = 1 << 14;
 pub const BELLS: usize = 64;
 /// Maximum number of instructions in [`Chaos::accesses`].
 pub const CHAOS_ACCESSES: usize = 64;
+/// Maximum number of programs in [`Chaos::spared`].
+pub const SPARED_PROGRAMS: usize = 16;
 /// The size of [`Chaos::points`].
 pub const POINT_SLOTS: usize = 1 << u8::BITS;
 
@@ -170,6 +172,8 @@ pub mod strategy {
     pub const DELAYED_STORES: u32 = 10;
     /// The named accesses are pairs, and the second of each waits for the first.
     pub const RACE_ORDER: u32 = 11;
+    /// Like [`ROUND_ROBIN`], with the translations and the script file of the other runs of a hunt.
+    pub const PLAIN: u32 = 12;
 }
 
 /// Bits of [`Chaos::options`].
@@ -224,6 +228,16 @@ pub struct Chaos {
     pub options_seed: AtomicU64,
     /// The length of the sleep under [`strategy::DELAYED_ACCESS`].
     pub delay_us: AtomicU64,
+    /// How many switches each process may spread over its points.
+    pub switches: AtomicU64,
+    /// The programs that get [`strategy::PLAIN`], each as its [`program_key`].
+    pub spared: [AtomicU64; SPARED_PROGRAMS],
+    /// Not 0 once all programs are to change to that strategy.
+    pub spares_all: AtomicU32,
+    /// If this is more than 1, the program's clocks run so many times more slowly than the kernel's.
+    pub clock_divisor: AtomicU32,
+    /// The time of each clock from which it does so, in nanoseconds.
+    pub clock_origins: [AtomicU64; crate::script::source::CLOCKS],
     /// The zero-terminated path of the [script file](crate::script), if there is one.
     pub script_path: [AtomicU8; 48],
     /// How many points a process is expected to have, by a hash of its arguments. A test has far fewer than its runner.
@@ -232,6 +246,12 @@ pub struct Chaos {
     pub points: [AtomicU64; POINT_SLOTS],
     /// Addresses of instructions at which threads may be preempted. A zero ends the list.
     pub accesses: [AtomicU64; CHAOS_ACCESSES],
+}
+
+/// A hash of the file name in `path`, which is never 0.
+pub fn program_key(path: &[u8]) -> u64 {
+    let name = path.iter().rev().take_while(|&&byte| byte != b'/');
+    name.fold(0u64, |hash, &byte| hash.wrapping_mul(257).wrapping_add(byte.into())) | 1 << 63
 }
 
 /// The low bits of [`Scheduler::question`].

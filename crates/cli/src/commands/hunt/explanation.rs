@@ -1,35 +1,31 @@
 //! The report of `relive hunt --why`: the two interleavings side by side, and where the bad value came from.
 
+use super::limit::Limit;
 use super::report::PASSING;
 use crate::cause::{self, Detail, Request};
 use crate::{embedded, message, output};
 use anyhow::Result;
-use relive_analyses::hunt::{Failure, Pair, Shrunk, compare};
+use relive_hunt::{Failure, Pair, Shrunk, compare};
 use relive_timeline::interleaving::{Comparison, Row};
 use serde_json::{Value, json};
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 /// The width of the report in a log, and the least on a terminal.
 const LOG_COLUMNS: usize = 160;
 const COLUMNS_MIN: usize = 80;
-
-/// The chain of the bad value gets this much time even if shrinking has used it all.
-const CHAIN_TIME_MIN: Duration = Duration::from_secs(3);
 
 /// What has come of shrinking a schedule.
 pub(super) struct Attempt {
     pub(super) shrunk: Shrunk,
     /// The number of runs that it has taken.
     pub(super) runs: u64,
-    pub(super) deadline: Option<Instant>,
     /// Whether a run of the hunt has passed.
     pub(super) has_passed: bool,
 }
 
 /// Prints the report on the trace in `folder`, and returns it as JSON.
-pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, quiet: bool) -> Value {
-    let &Attempt { ref shrunk, runs, deadline, has_passed } = attempt;
+pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, limit: Limit, quiet: bool) -> Value {
+    let &Attempt { ref shrunk, runs, has_passed } = attempt;
     let (verdict, sentence) = match shrunk {
         Shrunk::Pair(pair) if pair.needs_buffering => {
             ("missing-fence", "the failure needs a load that passes an earlier store, as x86 allows".to_owned())
@@ -63,11 +59,11 @@ pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, quiet: bo
     let inputs = if let Shrunk::DoesNotRepeat(inputs) = shrunk { &inputs[..] } else { &[] };
     let mut report = json!({ "verdict": verdict, "runs": runs, "inputs": inputs, "schedule": null, "cause": null });
     if let Shrunk::Pair(pair) = shrunk {
-        report["schedule"] = show_schedules(pair, folder);
-        report["reorderings"] = super::fences::show(pair, folder);
+        report["schedule"] = show_schedules(pair, folder, limit);
+        report["reorderings"] = super::fences::show(pair, folder, limit);
     }
     if !matches!(shrunk, Shrunk::Interrupted(_)) {
-        report["cause"] = show_cause(failure, folder, deadline, quiet);
+        report["cause"] = show_cause(failure, folder, limit, quiet);
     }
     if let Shrunk::Pair(_) = shrunk {
         message::say(format_args!("the passing run: {}", output::command([folder.join(PASSING).as_os_str()])));
@@ -76,14 +72,19 @@ pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, quiet: bo
 }
 
 /// Prints where the bad value came from, and returns that as JSON.
-pub(super) fn show_cause(failure: Failure, folder: &Path, deadline: Option<Instant>, quiet: bool) -> Value {
+pub(super) fn show_cause(failure: Failure, folder: &Path, limit: Limit, quiet: bool) -> Value {
     // A program that fails only its check has no failure in its trace.
     if matches!(failure, Failure::Check(_)) {
         return Value::Null;
     }
-    let deadline = deadline.map(|deadline| deadline.max(Instant::now() + CHAIN_TIME_MIN));
-    let found = cause::find(folder, &Request { deadline, quiet, ..Request::default() });
-    let Ok(cause) = found.inspect_err(message::error) else { return Value::Null };
+    let found = limit.within(|| cause::find(folder, &Request { deadline: limit.0, quiet, ..Request::default() }));
+    let complain = |error: &anyhow::Error| {
+        message::say(format_args!(
+            "can't show the cause: {error:#}; to try again: {}",
+            super::report::command(&["why"], folder)
+        ));
+    };
+    let Ok(cause) = found.inspect_err(complain) else { return Value::Null };
     cause.lines(Detail::Compact).iter().for_each(message::say);
     cause.json()
 }
@@ -97,15 +98,15 @@ fn headline(pair: &Pair) -> String {
     }
 }
 
-fn show_schedules(pair: &Pair, folder: &Path) -> Value {
+fn show_schedules(pair: &Pair, folder: &Path, limit: Limit) -> Value {
     let passing = folder.join(PASSING);
     let compared = || -> Result<Comparison> { Ok(compare(pair, [folder, &passing], &embedded::runtime()?)?) };
     let complain = |error: &anyhow::Error| message::say(format_args!("can't compare the two runs: {error:#}"));
     // The two runs have the same switches then.
-    let comparison = if pair.needs_buffering { None } else { compared().inspect_err(complain).ok() };
+    let comparison = if pair.needs_buffering { None } else { limit.within(compared).inspect_err(complain).ok() };
     let terminal = rustix::termios::tcgetwinsize(std::io::stderr());
     let columns = terminal.map_or(LOG_COLUMNS, |size| usize::from(size.ws_col).max(COLUMNS_MIN));
-    if let Some(comparison) = &comparison {
+    if let Some(comparison) = comparison.as_ref().filter(|it| !it.failing.is_empty()) {
         side_by_side(comparison, columns).iter().for_each(message::say);
     }
     json!({

@@ -3,9 +3,9 @@
 use crate::cause::json::link;
 use crate::{embedded, message};
 use anyhow::Result;
-use relive_analyses::hunt::Pair;
 use relive_analyses::why::{Link, Reordering, reordering};
 use relive_findings::frames;
+use relive_hunt::Pair;
 use relive_session::replay::{Allow, Replayer};
 use relive_timeline::printable;
 use serde_json::{Value, json};
@@ -37,7 +37,7 @@ fn say(found: &Reordering) {
 }
 
 /// Prints the reorderings in the failing run, whose trace is `folder`, and returns them as JSON.
-pub(super) fn show(pair: &Pair, folder: &Path) -> Value {
+pub(super) fn show(pair: &Pair, folder: &Path, limit: super::limit::Limit) -> Value {
     let mut all = Vec::new();
     for (process, ticket) in pair.buffering_runs().into_iter().rev().take(STORES_MAX) {
         let find = || -> Result<Reordering> {
@@ -47,7 +47,7 @@ pub(super) fn show(pair: &Pair, folder: &Path) -> Value {
                 ticket,
             )?)
         };
-        match find() {
+        match limit.within(find) {
             Ok(found) => {
                 say(&found);
                 all.push(

@@ -7,8 +7,8 @@ use crate::timeline::ranks::Ranks;
 use crate::{message, output};
 use anyhow::Result;
 use indicatif::ProgressStyle;
-use relive_analyses::hunt::choices::{self, Decided, Decision, Question};
-use relive_analyses::hunt::{Failure, Found, HuntOptions, Summary};
+use relive_hunt::choices::{self, Decided, Decision, Question};
+use relive_hunt::{Failure, Found, HuntOptions, Summary};
 use relive_session::mpi::JobTrace;
 use relive_timeline::frame_json;
 use relive_timeline::messages::{Choice, Chosen, Messages};
@@ -20,7 +20,6 @@ use std::time::Instant;
 pub(super) struct Attempt {
     failing: Messages,
     decided: Decided,
-    deadline: Option<Instant>,
 }
 
 fn messages_of(trace: &Path) -> Result<Messages> {
@@ -55,7 +54,7 @@ pub(super) fn decide(
         if let Some(passing) = &decided.passing {
             fs::rename(&passing.trace, found.trace.join(PASSING))?;
         }
-        Ok(Box::new(Attempt { failing, decided, deadline }))
+        Ok(Box::new(Attempt { failing, decided }))
     };
     let attempt = decide();
     bar.finish_and_clear();
@@ -88,7 +87,7 @@ fn kind(choice: &Choice) -> &'static str {
 
 impl Attempt {
     /// Prints the report on the trace in `folder`, and returns it as JSON.
-    pub(super) fn show(&self, failure: Failure, folder: &Path, quiet: bool) -> Value {
+    pub(super) fn show(&self, failure: Failure, folder: &Path, limit: super::limit::Limit, quiet: bool) -> Value {
         let Decided { decision, passing, runs } = &self.decided;
         let (verdict, sentence) = match decision {
             Decision::Choice(choice, _) => {
@@ -124,7 +123,7 @@ impl Attempt {
             });
         }
         if !matches!(decision, Decision::Interrupted) {
-            report["cause"] = show_cause(failure, folder, self.deadline, quiet);
+            report["cause"] = show_cause(failure, folder, limit, quiet);
         }
         if passing.is_some() {
             message::say(format_args!("the passing run: {}", output::command([folder.join(PASSING).as_os_str()])));

@@ -2,16 +2,17 @@
 
 use super::HuntArgs;
 use super::explanation::{self, Attempt};
-use super::matches;
+use super::limit::Limit;
+use super::{matches, with_spinner};
 use crate::describe::why_it_ends;
 use crate::detector::{self, RacesFormat};
 use crate::timeline::blocked;
 use crate::{embedded, message, output};
 use anyhow::{Context, Result};
-use relive_analyses::hunt::{Failure, Found, Shrunk};
 use relive_checkpoints::arguments::arguments_of;
 use relive_host::launch::signals;
 use relive_host::launch::supervise::Outcome;
+use relive_hunt::{Doubt, Failure, Found, Shrunk};
 use relive_session::mpi::JobTrace;
 use relive_session::replay::{Allow, Replayer};
 use relive_store::Store;
@@ -91,19 +92,19 @@ fn describe(failure: Failure, locks: Option<&Report>, options: &HuntArgs) -> (&'
     }
 }
 
-fn command(words: &[&str], folder: &Path) -> String {
+pub(super) fn command(words: &[&str], folder: &Path) -> String {
     output::command(["relive"].iter().chain(words).map(OsStr::new).chain([folder.as_os_str()]))
 }
 
 /// Names the process in which the failure began, unless that is the first. Returns its number and its JSON.
-fn name_process(folder: &Path, locks: Option<&Report>) -> Option<(u32, Value)> {
+fn name_process(folder: &Path, locks: Option<&Report>, limit: Limit) -> Option<(u32, Value)> {
     let replayer = Replayer::open(folder, &embedded::runtime().ok()?, Allow::default()).ok()?;
     let process = match locks.and_then(Report::deadlocked_process) {
         Some(number) => describe_process(replayer.recording(), folder, number)?,
         None => failed_process(replayer.recording(), folder)?,
     };
     let number = process.number;
-    let arguments = process.arguments.or_else(|| arguments_of(replayer, number).ok());
+    let arguments = process.arguments.or_else(|| limit.within(|| Ok(arguments_of(replayer, number)?)).ok());
     let arguments = arguments.unwrap_or_else(|| process.program.iter().map(OsString::from).collect());
     let ending = process.outcome.map_or("did not end".to_owned(), ended);
     if number != 0 {
@@ -127,6 +128,21 @@ fn uses_own_heap(folder: &Path) -> bool {
     replayer.is_none_or(|replayer| detector::has_analysable_process(replayer.recording()))
 }
 
+fn show_doubt(doubt: Doubt, failure: Failure) -> Value {
+    let measured =
+        doubt.slowdown.map_or("there was no time left to compare it with a native run".to_owned(), |slowdown| {
+            format!("the run was {slowdown:.1} times slower than a native one, which passed")
+        });
+    if failure == Failure::Timeout {
+        message::say(format_args!("can't tell whether it hung or was only slow: {measured}; try a longer --timeout"));
+    } else {
+        message::say(format_args!(
+            "can't tell whether relive's own cost used up a time limit of the program: {measured}"
+        ));
+    }
+    json!({ "slowdown": doubt.slowdown })
+}
+
 fn show_races(folder: &Path, options: &HuntArgs) -> Result<Value> {
     let (report, _) = detector::analyse_until_stopped(folder, &options.detector_settings())?;
     detector::format_report(&report, RacesFormat::Text, false)?.lines().for_each(message::say);
@@ -138,6 +154,7 @@ pub(super) fn keep_and_report(
     found: &Found,
     why: Option<&Why>,
     named: Option<&Path>,
+    limit: Limit,
     options: &HuntArgs,
 ) -> Result<Value> {
     let (folder, output) = if let Some(Why::Schedule(Attempt { shrunk: Shrunk::Pair(pair), .. })) = why {
@@ -150,25 +167,32 @@ pub(super) fn keep_and_report(
     };
     show_output(&output, options)?;
     let is_hang = matches!(found.failure, Failure::Deadlock | Failure::Timeout);
-    let replayed = is_hang.then(|| blocked::report(&folder, Allow::default()));
+    let replay = || limit.within(|| blocked::report(&folder, Allow::default()));
+    let replayed = is_hang.then(|| with_spinner("replaying the run that hung", options.quiet, replay));
     let locks = replayed.as_ref().and_then(|report| report.as_ref().ok());
     // The kind of a job's hang has always been `timeout`.
     let (kind, what) = describe(found.failure, if is_job(&folder) { None } else { locks }, options);
     let (run, seed, strategy) = (found.run, found.chaos.seed, &found.chaos.strategy);
     let poisoned = if found.chaos.poisons && uses_own_heap(&folder) { ", freed memory poisoned" } else { "" };
-    message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy}{poisoned})"));
+    let slowed =
+        found.chaos.clock_divisor.map(|divisor| format!(", clocks {divisor} times slower")).unwrap_or_default();
+    message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy}{poisoned}{slowed})"));
+    let own_cost = found.doubt.filter(|_| kind != "deadlock").map(|doubt| show_doubt(doubt, found.failure));
     if let Some(recording) = Recording::open(&folder).ok().filter(Recording::ends_early) {
         message::say(format_args!("the recording ends before the run did: {}", why_it_ends(&recording, None)));
     }
-    let (number, process) = name_process(&folder, locks).unwrap_or_default();
+    let (number, process) = name_process(&folder, locks, limit).unwrap_or_default();
     let rank = name_rank(&folder);
     let why = why.map(|why| match why {
-        Why::Schedule(attempt) => explanation::show(attempt, found.failure, &folder, options.quiet),
-        Why::Matches(attempt) => attempt.show(found.failure, &folder, options.quiet),
+        Why::Schedule(attempt) => explanation::show(attempt, found.failure, &folder, limit, options.quiet),
+        Why::Matches(attempt) => attempt.show(found.failure, &folder, limit, options.quiet),
     });
     match &replayed {
         Some(Ok(report)) if why.is_none() => report.blocked_text().lines().for_each(message::say),
-        Some(Err(error)) => message::say(format_args!("can't tell where the threads wait: {error:#}")),
+        Some(Err(error)) => message::say(format_args!(
+            "can't tell where the threads wait: {error:#}; to try again: {}",
+            command(&["locks"], &folder)
+        )),
         _ => {}
     }
     let races = (found.failure == Failure::Race).then(|| show_races(&folder, options)).transpose()?;
@@ -184,6 +208,6 @@ pub(super) fn keep_and_report(
     Ok(json!({
         "run": run, "kind": kind, "description": what, "seed": seed, "strategy": strategy,
         "trace": folder.to_string_lossy(), "replay": replay, "debug": debug, "process": process, "rank": rank, "locks": locks,
-        "races": races, "why": why,
+        "races": races, "why": why, "own_cost": own_cost,
     }))
 }

@@ -4,7 +4,7 @@ use super::job;
 use crate::recorder::args::RecordArgs;
 use crate::recorder::record_run;
 use anyhow::{Context, Result};
-use relive_analyses::hunt::{Request, Requests};
+use relive_hunt::{Request, Requests};
 use relive_session::record::Memory;
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 use std::fs::File;

@@ -14,7 +14,7 @@ use crate::environment::{output, signals};
 use crate::gate::observer::observers;
 use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::gate::replay::{self, syscalls as replayed};
-use crate::gate::schedule::{self, inputs};
+use crate::gate::schedule::{self, inputs, slow_clocks};
 use crate::state::control::{self, Mode};
 use crate::state::program_memory::Program;
 use crate::state::reserved_fds;
@@ -37,7 +37,8 @@ unsafe fn make_call(row: &Call, number: usize, arguments: &[usize; 6]) -> isize 
     let mut deadline = [0; 2];
     let limit = inputs::Limit::of_call(row, &mut given, &mut deadline);
     // SAFETY: as above; a new deadline lives until this function returns.
-    let result = unsafe { program_call::program_syscall(number, &given) };
+    let result =
+        slow_clocks::convert(row, number, &given, |real| unsafe { program_call::program_syscall(number, real) });
     if let (Some(limit), 0) = (limit, result) {
         limit.expire();
     }

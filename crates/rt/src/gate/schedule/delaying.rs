@@ -5,23 +5,16 @@
 use super::store_buffer::{self, Step};
 use super::{code, log, marks, policy, position, queue, recording, script};
 use crate::state::thread::Thread;
-use crate::tools::dbi;
-use core::sync::atomic::AtomicU8;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_dbi::Context;
 use relive_dbi::ordering::Decoded;
-use relive_strategy::{Probe, random};
+use relive_strategy::Probe;
 use relive_trace::control::scheduler::strategy;
 use relive_trace::schedule::{Entry, Position, Wake};
 use relive_trace::script::{Preemption, Window};
 
 /// A probe makes this many steps to find a store, and as many after it. Unoptimised code needs most of them.
 const STEPS_MAX: u64 = 250;
-/// A store is a point until its visits add up to this. One with a rival counts as [`RIVAL_WEIGHT`].
-const VISITS_MAX: u8 = 128;
-const RIVAL_WEIGHT: u8 = 2;
-
-static VISITS: [AtomicU8; 1 << 16] = [const { AtomicU8::new(0) }; 1 << 16];
 
 /// The first buffered store.
 #[derive(Clone, Copy, Debug)]
@@ -64,25 +57,9 @@ pub(super) fn has_points() -> bool {
     policy::has_strategy(strategy::DELAYED_STORES) && policy::chaos().changes.load(Relaxed) != 0
 }
 
-fn visits(address: u64) -> &'static AtomicU8 {
-    &VISITS[random::output(address) as usize % VISITS.len()]
-}
-
 pub(super) fn is_point(address: u64) -> bool {
     // SAFETY: the translator has just read this code.
-    has_points()
-        && !code::is_in_libc(address as usize)
-        && visits(address).load(Relaxed) < VISITS_MAX
-        && unsafe { Decoded::in_readable_page(address).may_be_passed() }
-}
-
-/// Called at such a point.
-pub(super) fn count_visit(thread: &Thread, address: u64) {
-    let count = visits(address).load(Relaxed) + if recording::has_rival(thread) { RIVAL_WEIGHT } else { 1 };
-    visits(address).store(count.min(VISITS_MAX), Relaxed);
-    if count >= VISITS_MAX {
-        dbi::flush(&(address..address + 1));
-    }
+    has_points() && !code::is_in_libc(address as usize) && unsafe { Decoded::in_readable_page(address).may_be_passed() }
 }
 
 fn begin(thread: &Thread, ip: u64, is_scripted: bool) -> Option<Search> {
@@ -111,6 +88,9 @@ pub(super) fn at_stop(thread: &Thread, context: &Context, is_scripted: bool) -> 
     // Another thread may have had a window while this one was in a system call.
     if search.start.is_none() {
         store_buffer::open();
+    }
+    if matches!(search.goal, Goal::Probe(_)) {
+        policy::pay_for_step();
     }
     let step = Step::at(context);
     let (is_complete, may_start) = match search.goal {
@@ -157,6 +137,7 @@ fn preempt(thread: &Thread, ip: u64, start: Start, steps: u64) {
     log::append(thread, Entry::Buffer(start.at, start.place.ip));
     store_buffer::hide(thread, queue::domain().ticket.load(Relaxed).wrapping_sub(1));
     let own = queue::member(thread.serial.recording.member.get());
+    policy::preempts(thread.serial.recording.member.get());
     recording::suspend(thread, Entry::Preempt(position(thread), ip), queue::State::Runnable, |_| policy::lower(own));
     recording::await_run(thread, None);
     recording::resume(thread, Wake::Woken);

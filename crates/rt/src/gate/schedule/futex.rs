@@ -4,10 +4,10 @@
 //! wake-up, and a deadlock shows when the last thread waits. Futexes in shared memory stay with the kernel, because a
 //! process outside the recording may wake them.
 
-use super::inputs::Limit;
+use super::inputs::{Limit, read_pair};
 use super::queue::{self, Locked, Queue, State};
 use super::script::{self, Ending};
-use super::{perturbation, position, recording};
+use super::{perturbation, position, recording, slow_clocks};
 use crate::state::thread::Thread;
 use crate::state::{checked_memory, control, shared_mappings};
 use core::sync::atomic::Ordering::Relaxed;
@@ -54,9 +54,9 @@ impl Wait {
         let mut deadline = None;
         let mut limit = None;
         if timeout != 0 {
-            let mut time = [0; 16];
-            checked_memory::read(timeout, &mut time).then_some(())?;
             let (is_absolute, is_realtime) = (operation & COMMAND == WAIT_BITSET, operation & CLOCK_REALTIME != 0);
+            let [seconds, fraction] = slow_clocks::real_pair(read_pair(timeout)?, 1, is_absolute).map(u128::from);
+            let time = (fraction << 64 | seconds).to_le_bytes();
             deadline = Some(Deadline::of_timespec(time, is_absolute, is_realtime)?);
             let clock = if is_realtime { source::REALTIME } else { source::MONOTONIC };
             limit = Limit::of_timespec(timeout, is_absolute.then_some(clock));

@@ -8,7 +8,7 @@ use super::{
     blocking, code, debugger, driven, follows_schedule, holds, inspection, leaving, perturbation, policy, position,
     recording, replaying, script, starting, stopping,
 };
-use super::{delaying, store_buffer};
+use super::{delaying, sampling, store_buffer};
 use crate::state::level::is_syscall_level;
 use crate::state::thread::Thread;
 use crate::state::{control, log, opaque};
@@ -21,7 +21,7 @@ use relive_strategy::Decision;
 use relive_sys::abi::tls;
 use relive_sys::linux::constants::{SIGSTOP, SIGTTOU};
 use relive_sys::linux::syscall::number::{
-    EXECVE, EXECVEAT, EXIT_GROUP, FUTEX, FUTEX_REQUEUE, FUTEX_WAKE, KILL, SCHED_YIELD, TGKILL,
+    EXECVE, EXECVEAT, EXIT_GROUP, FUTEX, FUTEX_REQUEUE, FUTEX_WAKE, KILL, PRCTL, SCHED_YIELD, TGKILL,
 };
 use relive_sys::linux::{procfs, syscall};
 use relive_trace::control::flag;
@@ -95,10 +95,17 @@ impl Scheduler for Hooks {
                 && code::is_counted(address as usize)
     }
 
+    fn countdown(&self, address: u64) -> Option<usize> {
+        (policy::is_chaotic() && !code::is_pause(address)).then(|| sampling::number_of(address))
+    }
+
+    fn has_points_at_stores(&self) -> bool {
+        delaying::has_points()
+    }
+
     fn names_instructions(&self, code: &Range<u64>) -> bool {
         control::has_gdb_server()
             || policy::names_any(code)
-            || delaying::has_points() && code::is_counted(code.start as usize) && !code::is_in_libc(code.start as usize)
             || holds::has_sites()
             || policy::has_option(option::INSPECTS)
     }
@@ -279,6 +286,9 @@ fn replay_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], contex
 }
 
 fn record_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], pc: usize) -> SyscallAction {
+    if number == PRCTL && policy::is_chaotic() {
+        sampling::note_name(thread, arguments);
+    }
     let blocks = match number {
         // The MPI library may hold a spin lock, at which the next thread could not be preempted.
         _ if opaque::is_on() && !(number == FUTEX && futex::is_private(arguments)) => false,
@@ -310,8 +320,9 @@ fn record_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], pc: us
             }
             // Without a rival, ending the run costs less than finding out whether the call blocks. But the switches
             // of an adversarial run must not depend on when a rival wakes up, or on what a pipe holds.
-            let has_rival = !policy::is_chaotic() && recording::has_rival(thread);
-            if (has_rival || policy::is_chaotic()) && blocking::is_prompt(number, arguments) {
+            let is_repeatable = policy::is_adversarial() || script::file().is_some();
+            let has_rival = !is_repeatable && recording::has_rival(thread);
+            if (has_rival || is_repeatable) && blocking::is_prompt(number, arguments) {
                 return SyscallAction::Execute;
             }
             if has_rival && let Some(result) = blocking::try_on_pipe(number, arguments) {

@@ -4,7 +4,7 @@
 //! a trial with the same schedule sees the same values, and one with another schedule sees values that depend on nothing
 //! else. A clock never goes back, and it moves on by the length of each wait that expires.
 
-use super::script;
+use super::{script, slow_clocks};
 use crate::state::checked_memory;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
@@ -28,10 +28,10 @@ const RANDOM_BYTES_MAX: usize = 1 << 16;
 static LAST: [AtomicU64; source::COUNT] = [const { AtomicU64::new(0) }; _];
 static FLOOR: [AtomicU64; source::COUNT] = [const { AtomicU64::new(0) }; _];
 
-/// Whether inputs are logged or given.
+/// Whether inputs are logged, given or changed.
 #[inline]
 pub(crate) fn is_on() -> bool {
-    script::file().is_some()
+    script::file().is_some() || slow_clocks::is_on()
 }
 
 /// The file, if it has inputs for this process.
@@ -66,20 +66,27 @@ pub(crate) fn exchange(source: usize, real: u64) -> u64 {
     value
 }
 
-fn read_pair(address: usize) -> Option<[u64; 2]> {
+pub(super) fn read_pair(address: usize) -> Option<[u64; 2]> {
     let mut words = [[0; 8]; 2];
     checked_memory::read(address, words.as_flattened_mut()).then(|| words.map(u64::from_ne_bytes))
 }
 
-fn nanoseconds([seconds, fraction]: [u64; 2], unit_ns: u64) -> u64 {
+pub(super) fn nanoseconds([seconds, fraction]: [u64; 2], unit_ns: u64) -> u64 {
     seconds.saturating_mul(SECOND).saturating_add(fraction.saturating_mul(unit_ns))
+}
+
+pub(super) fn pair_of(time: u64, unit_ns: u64) -> [u64; 2] {
+    [time / SECOND, time % SECOND / unit_ns]
+}
+
+pub(super) fn write_time(address: usize, time: u64, unit_ns: u64) {
+    checked_memory::write(address, pair_of(time, unit_ns).map(u64::to_ne_bytes).as_flattened());
 }
 
 /// Exchanges the `struct timespec` or `struct timeval` at `address`.
 fn exchange_time(source: usize, address: usize, unit_ns: u64) {
     let Some(real) = read_pair(address) else { return };
-    let time = exchange(source, nanoseconds(real, unit_ns));
-    checked_memory::write(address, [time / SECOND, time % SECOND / unit_ns].map(u64::to_ne_bytes).as_flattened());
+    write_time(address, exchange(source, slow_clocks::shown(source, nanoseconds(real, unit_ns))), unit_ns);
 }
 
 fn exchange_random(address: usize, count: usize) {
@@ -101,7 +108,8 @@ pub(crate) fn after_call(number: usize, &[first, second, ..]: &[usize; 6], resul
         CLOCK_GETTIME if (first as u32 as usize) < source::CLOCKS => exchange_time(first as u32 as usize, second, 1),
         GETTIMEOFDAY => exchange_time(source::REALTIME, first, 1000),
         TIME => {
-            let seconds = exchange(source::REALTIME_COARSE, count as u64 * SECOND) / SECOND;
+            let now = slow_clocks::shown(source::REALTIME_COARSE, clock::now(source::REALTIME_COARSE));
+            let seconds = exchange(source::REALTIME_COARSE, now) / SECOND;
             checked_memory::write(first, &seconds.to_ne_bytes());
             return seconds as isize;
         }
@@ -155,8 +163,8 @@ impl Limit {
             Timeout::Timeval(index) => Self::after(nanoseconds(read_pair(arguments[usize::from(index)])?, 1000)),
             Timeout::TimespecOrDeadline { time, flags } if arguments[usize::from(flags)] & TIMER_ABSTIME != 0 => {
                 let limit = Self::of_timespec(arguments[usize::from(time)], Some(arguments[0]))?;
-                let end = clock::now(arguments[0]).saturating_add(limit.length_ns);
-                *room = [end / SECOND, end % SECOND];
+                let end = slow_clocks::shown(arguments[0], clock::now(arguments[0])).saturating_add(limit.length_ns);
+                *room = pair_of(end, 1);
                 arguments[usize::from(time)] = room.as_ptr().expose_provenance();
                 Some(limit)
             }
@@ -167,7 +175,7 @@ impl Limit {
     }
 
     pub(super) fn deadline(&self, extra_ns: u64) -> Deadline {
-        Deadline::after(self.length_ns.saturating_add(extra_ns))
+        Deadline::after(slow_clocks::real_length(self.length_ns).saturating_add(extra_ns))
     }
 
     /// Called when the wait has expired.

@@ -8,14 +8,19 @@ use super::queue::Members;
 use super::{code, is_driven, script};
 use crate::state::control;
 use core::ops::Range;
-use core::sync::atomic::Ordering::Relaxed;
+use core::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use relive_dbi::{Context, Gpr};
 use relive_strategy::{Candidate, Kind, Parameters, Planned, Policy, Slice, priority};
 use relive_sys::sync::lock::Lock;
-use relive_trace::control::scheduler::{Chaos, Member, POINT_SLOTS, strategy};
+use relive_trace::control::scheduler::{Chaos, Member, POINT_SLOTS, program_key, strategy};
 
 /// Only the thread that runs, or that holds the queue's lock, uses the policy, so the lock is nearly always free.
 static POLICY: Lock<Policy> = Lock::new(Policy::UNSEEDED);
+/// This process has the plain strategy, whatever the run has.
+static IS_SPARED: AtomicBool = AtomicBool::new(false);
+/// The member that the strategy is about to preempt.
+static PREEMPTED: AtomicU32 = AtomicU32::new(NOBODY);
+const NOBODY: u32 = u32::MAX;
 
 pub(super) fn chaos() -> &'static Chaos {
     &control::control_block().scheduler.chaos
@@ -25,8 +30,23 @@ pub(super) fn is_chaotic() -> bool {
     chaos().strategy.load(Relaxed) != strategy::ROUND_ROBIN
 }
 
+fn own_strategy() -> u32 {
+    if IS_SPARED.load(Relaxed) { strategy::PLAIN } else { chaos().strategy.load(Relaxed) }
+}
+
+/// Whether this process has another strategy than that of an ordinary recording.
+pub(super) fn is_adversarial() -> bool {
+    !matches!(own_strategy(), strategy::ROUND_ROBIN | strategy::PLAIN)
+}
+
 pub(super) fn has_strategy(strategy: u32) -> bool {
-    chaos().strategy.load(Relaxed) == strategy
+    own_strategy() == strategy
+}
+
+/// Called with the first argument of a program that starts.
+pub(super) fn note_program(path: &[u8]) {
+    let key = program_key(path);
+    IS_SPARED.store(chaos().spared.iter().any(|spared| spared.load(Relaxed) == key), Relaxed);
 }
 
 /// Whether the session has one of these [`option`](relive_trace::control::scheduler::option)s.
@@ -52,7 +72,7 @@ fn kind() -> Kind {
     if is_driven() {
         return Kind::Driven;
     }
-    match chaos().strategy.load(Relaxed) {
+    match own_strategy() {
         strategy::PRIORITIES => Kind::Pct,
         strategy::UNIFORM => Kind::Uniform,
         strategy::STARVATION => Kind::Starvation,
@@ -79,7 +99,9 @@ pub(super) fn slows_threads() -> bool {
 }
 
 fn point_slot() -> usize {
-    (script::process_key() as usize ^ usize::from(counts_all_points())) % POINT_SLOTS
+    // Each way of counting has a slot of its own.
+    let way = if has_strategy(strategy::DELAYED_STORES) { 2 } else { usize::from(counts_all_points()) };
+    (script::process_key() as usize ^ way) % POINT_SLOTS
 }
 
 /// Gives a process that comes under the scheduler its policy.
@@ -90,6 +112,7 @@ pub(super) fn begin() {
         process: control::process(),
         changes: chaos().changes.load(Relaxed),
         delay_us: chaos().delay_us.load(Relaxed),
+        switches: chaos().switches.load(Relaxed),
         expected_points: chaos().expected_points[point_slot()].load(Relaxed),
     });
 }
@@ -124,10 +147,34 @@ pub(super) fn choose<'a>(runnable: impl Members<'a>) -> Option<u32> {
         arrival: member.arrival.load(Relaxed),
         priority: member.priority.load(Relaxed),
     });
-    POLICY.lock().choose(&candidates)
+    let mut policy = POLICY.lock();
+    let chosen = policy.choose(&candidates);
+    let preempted = PREEMPTED.swap(NOBODY, Relaxed);
+    if preempted != NOBODY && chosen != Some(preempted) {
+        policy.pay_for_switch();
+    }
+    chosen
+}
+
+/// Called just before the strategy ends the run of `member`. The budget pays if another one is chosen.
+pub(super) fn preempts(member: u32) {
+    if is_adversarial() {
+        PREEMPTED.store(member, Relaxed);
+    }
+}
+
+pub(super) fn pay_for_step() {
+    POLICY.lock().pay_for_step();
+}
+
+pub(super) fn add_work(ticks: u64) {
+    POLICY.lock().add_work(ticks);
 }
 
 pub(super) fn slice(now: u64) -> Slice {
+    if chaos().spares_all.load(Relaxed) != 0 && !IS_SPARED.swap(true, Relaxed) {
+        begin();
+    }
     POLICY.lock().slice(now)
 }
 
@@ -140,14 +187,14 @@ pub(super) fn at_synchronisation(member: u32, context: &Context) -> Planned {
     let place = context.ip ^ context.general[usize::from(Gpr::RSP.number())] << 52;
     // The object of a call is not known here, so its place stands for it.
     let has_object = has_strategy(strategy::FEW_OBJECTS) && code::is_atomic(context.ip);
-    let place = if has_object { relive_dbi::operand_address(context).unwrap_or(place) } else { place };
-    at_point(member, |policy| policy.at_synchronisation(place))
+    let object = || if has_object { relive_dbi::operand_address(context).unwrap_or(place) } else { place };
+    at_point(member, |policy| policy.at_synchronisation(place, object))
 }
 
 pub(super) fn at_access(member: u32, address: u64, hits: u64) -> Planned {
     let listed = chaos().accesses.iter().map(|access| access.load(Relaxed)).take_while(|&it| it != 0);
     let named = listed.enumerate().fold(0, |all, (index, it)| all | u64::from(it == address) << index);
-    at_point(member, |policy| policy.at_pair(named).unwrap_or_else(|| policy.at_access(hits)))
+    at_point(member, |policy| policy.at_pair(named).unwrap_or_else(|| policy.at_access(address, hits)))
 }
 
 pub(super) fn probe(place: u64) -> Option<relive_strategy::Probe> {

@@ -4,9 +4,9 @@
 
 mod deciding;
 
-use super::delaying;
 use super::queue::{self, Locked, Poll, Queue};
 use super::{code, debugger, direct, driven, holds, leaving, log, marks, policy, position, script};
+use super::{delaying, sampling, slow_clocks};
 use crate::gate::signals::positioned;
 use crate::state::cell::OnlyCells;
 use crate::state::invariant::{self, Invariant};
@@ -15,7 +15,7 @@ use crate::state::{control, level, slow_path};
 use core::cell::Cell;
 use core::ptr::null_mut;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
-use deciding::{decide_at_point, decide_when_due, delay_stores};
+use deciding::{decide_at_point, decide_when_due, delay_stores, takes_point};
 use relive_dbi::{Cause, Context, Pace};
 use relive_strategy::{Decision, Planned, Slice};
 use relive_sys::linux::clock::Deadline;
@@ -33,6 +33,10 @@ const TICKS_PER_POINT: u64 = 50;
 const CHECK_INTERVAL: u64 = 1 << 15;
 /// A slice that may end this many times later takes only one trip through the dispatcher.
 const LATE_END_FACTOR: u64 = 8;
+/// Under an adversarial strategy, whose stops are exact: the shortest slice of a thread without a rival, and
+/// the most ticks between two stops.
+const ALONE_TICKS_MIN: u64 = 1 << 17;
+const EXACT_INTERVAL: u64 = 1 << 19;
 /// For this many ticks a thread in one of libc's own signal handlers is not preempted.
 const HANDLER_TICKS_MAX: u64 = 1 << 20;
 
@@ -61,6 +65,10 @@ pub(super) struct State {
     pauses: Cell<u32>,
     /// How often it has reached a named access.
     hits: Cell<u64>,
+    /// Its ticks when it last added its work to the budget.
+    credited: Cell<u64>,
+    /// It has no points.
+    pub(super) is_spared: Cell<bool>,
     /// No other thread could run when its last slice of this run ended.
     is_alone: Cell<bool>,
     /// Its next stop is a point.
@@ -95,6 +103,8 @@ impl State {
         postponed: Cell::new(Decision::Yield),
         pauses: Cell::new(0),
         hits: Cell::new(0),
+        credited: Cell::new(0),
+        is_spared: Cell::new(false),
         is_alone: Cell::new(false),
         is_at_point: Cell::new(false),
         is_unrepeatable: Cell::new(false),
@@ -116,7 +126,7 @@ impl State {
 
     /// Whether a woken thread waits, and this one has run long enough by tick `now`.
     fn delays_woken_thread(&self, now: u64) -> bool {
-        let is_awaited = queue::domain().has_woken.load(Relaxed) != 0 && !policy::is_chaotic();
+        let is_awaited = queue::domain().has_woken.load(Relaxed) != 0 && !policy::is_adversarial();
         is_awaited && self.slice.get().used(now) >= CHECK_INTERVAL / 2
     }
 }
@@ -128,10 +138,17 @@ pub(crate) fn request_stop(thread: &Thread) {
 
 /// Under `--chaos`, makes the thread's next tick a point. Called at each synchronisation.
 pub(crate) fn request_point(thread: &Thread) {
-    if policy::is_chaotic() {
+    if sampling::has_points(thread) {
         thread.serial.recording.is_at_point.set(true);
         thread.serial.recording.script.has_synchronised.set(true);
         request_stop(thread);
+    }
+}
+
+/// Like [`request_point`], for an event. Those are so frequent that they are sampled.
+pub(crate) fn request_point_at_event(thread: &Thread) {
+    if sampling::takes_event(thread) {
+        request_point(thread);
     }
 }
 
@@ -146,9 +163,11 @@ fn set_budget(thread: &Thread) {
     let is_wanted = state.is_at_point.get() || state.steps_left.get() > 0 || positioned::is_pending(thread);
     let scripted = state.script.step_from().saturating_sub(progress.ticks() + 1);
     let left = if is_wanted { 0 } else { state.slice.get().left(progress.ticks()).min(scripted) };
-    if policy::is_chaotic() || driven::is_driven() {
-        // Each stop shortens the slice, so only exact ones let a seed keep its decisions.
+    if driven::is_driven() {
         progress.allow(left.min(CHECK_INTERVAL));
+    } else if policy::is_adversarial() {
+        // Each stop shortens the slice, so only exact ones let a seed keep its decisions.
+        progress.allow(left.min(EXACT_INTERVAL));
     } else {
         // The slices of a thread without a rival stay short, and need not end at an exact tick.
         let most = if state.is_alone.get() { left.saturating_mul(LATE_END_FACTOR) } else { left };
@@ -275,6 +294,9 @@ pub(super) fn resume(thread: &Thread, wake: Wake) {
 fn start_slice(thread: &Thread) {
     let now = thread.serial.progress().ticks();
     let mut slice = policy::slice(now);
+    if thread.serial.recording.is_alone.get() && policy::is_adversarial() {
+        slice.extend_to(ALONE_TICKS_MIN);
+    }
     if holds::is_on() {
         slice.charge(slice.left(now).saturating_sub(holds::slice_limit(thread)));
     }
@@ -298,6 +320,9 @@ pub(super) fn continue_or_resume(thread: &Thread, deadline: Option<Deadline>) {
 /// Begins the first run of a thread that has just been added to the queue.
 pub(super) fn first_run(thread: &Thread) {
     if policy::is_chaotic() {
+        thread.serial.recording.credited.set(thread.serial.progress().ticks());
+    }
+    if sampling::has_points(thread) {
         slow_path::raise(slow_path::CHAOS);
     }
     await_run(thread, None);
@@ -346,7 +371,7 @@ pub(super) fn switch(thread: &Thread, decision: Decision, entry: Entry) {
         }
         Decision::Delay(microseconds) => {
             suspend(thread, entry, queue::State::WaitingTimed, |_| own.address.store(0, Relaxed));
-            continue_or_resume(thread, Some(Deadline::after(microseconds * 1000)));
+            continue_or_resume(thread, Some(Deadline::after(slow_clocks::real_length(microseconds * 1000))));
         }
     }
 }
@@ -358,7 +383,12 @@ pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace
     if state.search.get().is_none() {
         state.charge(TICKS_PER_POINT);
     }
+    if policy::is_adversarial() {
+        let now = thread.serial.progress().ticks();
+        policy::add_work(now.saturating_sub(state.credited.replace(now)));
+    }
     let is_new = thread.serial.is_new_stop(ip);
+    let is_point = policy::is_chaotic() && takes_point(thread, context, cause);
     let is_scripted = is_new && script::at_stop(thread, context);
     if policy::is_chaotic()
         && let Some(pace) = delay_stores(thread, context, is_new, is_scripted)
@@ -366,8 +396,12 @@ pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace
         return pace;
     }
     let is_spinning = is_new && code::is_pause(ip) && state.at_pause() == Decision::Yield;
-    let mut decision =
-        if cause == Cause::Point { decide_at_point(thread, context) } else { decide_when_due(thread, context) };
+    let mut decision = if cause == Cause::Due { decide_when_due(thread, context) } else { Decision::Continue };
+    let mut is_by_point = cause == Cause::Point;
+    if is_point && decision == Decision::Continue && state.steps_left.get() == 0 {
+        decision = decide_at_point(thread, context);
+        is_by_point = true;
+    }
     if is_scripted || is_spinning {
         decision = Decision::Yield;
     } else if decision == Decision::Continue && cause == Cause::Due && marks::is_due() {
@@ -379,10 +413,11 @@ pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace
         decision = thread.serial.recording.follow(Planned { decision, steps: 1 });
     }
     // A thread that acts on a cancellation reaches the unwinder by another path than in a replay.
-    let may_unwind = cause == Cause::Point && thread.cancellation.sent.load(Relaxed) && !thread.ending.get();
+    let may_unwind = is_by_point && thread.cancellation.sent.load(Relaxed) && !thread.ending.get();
     if decision != Decision::Continue && !thread.serial.recording.is_unrepeatable.get() && !may_unwind {
         if is_scripted || !is_spinning {
             script::preempts(thread, ip, None);
+            policy::preempts(state.member.get());
         }
         let run = state.last_run.get();
         switch(thread, decision, Entry::Preempt(position(thread), ip));

@@ -3,8 +3,8 @@
 //! A thread's priority is the place of its next run in the script. A logged schedule thus repeats exactly, and an edited one
 //! is followed as closely as the program allows. Everything here runs natively.
 
+use super::policy;
 use super::queue::{self, Members};
-use super::{code, policy};
 use crate::state::control;
 use crate::state::thread::Thread;
 use core::cell::Cell;
@@ -33,7 +33,7 @@ static PROCESS_KEY: AtomicU64 = AtomicU64::new(0);
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) key: Cell<u64>,
-    /// It has made a synchronisation call since its last stop.
+    /// Its next stop follows a synchronisation call, or is a point at an atomic instruction.
     pub(super) has_synchronised: Cell<bool>,
     /// Its stack pointer at its first stop.
     stack_base: Cell<u64>,
@@ -142,6 +142,7 @@ pub(super) fn image_starts(thread: &Thread) {
     open();
     // At the syscall level the thread has begun its first run before the process had a key.
     if thread.serial.is_on() {
+        policy::begin();
         added(thread, None);
         run_begins(thread, false);
     }
@@ -183,8 +184,7 @@ pub(super) fn at_stop(thread: &Thread, context: &Context) -> bool {
     let Some(hits) = (unsafe { HITS.load(Relaxed).as_ref() }) else { return false };
     let state = &thread.serial.recording.script;
     let now = thread.serial.progress().ticks();
-    // A single step passes over points, so the cause of the stop does not show every atomic instruction.
-    if state.has_synchronised.take() || code::is_atomic(context.ip) {
+    if state.has_synchronised.take() {
         // The thread has taken a shorter path than the one on which it was preempted.
         if state.goal().is_some() {
             state.is_due.set(true);

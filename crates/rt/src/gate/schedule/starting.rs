@@ -58,9 +58,12 @@ pub fn before_library_threads(thread: &Thread) {
 
 /// Called at the end of the runtime's start-up in a new image, with the program's arguments.
 pub fn image_starts<'a>(arguments: impl Iterator<Item = &'a CStr>) {
-    for argument in arguments {
+    for (index, argument) in arguments.enumerate() {
         Action::HasArgument(argument).report();
         if control::has_environment() && policy::is_chaotic() {
+            if index == 0 {
+                policy::note_program(argument.to_bytes());
+            }
             let parts = super::arguments::lasting_parts(argument.to_bytes());
             parts.flat_map(|part| part.iter().chain(b"/")).for_each(|&byte| script::extend_process_key(byte.into()));
         }

@@ -7,11 +7,11 @@
 use super::{code, debugger, natively};
 use crate::state::thread::Thread;
 use crate::state::{checked_memory, level};
+use crate::tools::dbi;
 use core::sync::atomic::AtomicU32;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_dbi::ordering::{Decoded, Effect};
 use relive_dbi::{Context, Gpr};
-use relive_sys::linux::maps;
 use relive_sys::linux::syscall::number::{
     BRK, MADVISE, MEMBARRIER, MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, SCHED_SETAFFINITY, SHMDT,
 };
@@ -121,14 +121,8 @@ pub(super) fn open() {
 /// Whether the stores of the window can be hidden. Those to code cannot, because the translator watches such pages.
 pub(super) fn can_hide() -> bool {
     let open = OPEN.lock();
-    let mut in_data = 0;
-    maps::each_with_rights(|range, rights, _| {
-        let is_inside = |it: &&Access| range.start as u64 <= it.address && it.address + it.bytes <= range.end as u64;
-        if rights.starts_with(b"rw-") {
-            in_data += open.stores().iter().filter(is_inside).count();
-        }
-    });
-    in_data > 0 && in_data == open.stores().len() && (PENDING.load(Relaxed) as usize) < THREADS_MAX
+    let is_to_code = |it: &Access| dbi::may_be_code(it.address) || dbi::may_be_code(it.address + it.bytes - 1);
+    open.store_count > 0 && !open.stores().iter().any(is_to_code) && (PENDING.load(Relaxed) as usize) < THREADS_MAX
 }
 
 /// Takes the stores of the window back, at the end of the thread's run with this `ticket`.

@@ -31,8 +31,7 @@ pub(super) fn open(key: u64) -> Option<u32> {
         return None;
     }
     let fd = u32::try_from(syscall::open(Path::saved_code(key, 0).as_bytes(), O_RDONLY)).ok();
-    // Other runs do not want the points that this one has at stores.
-    if fd.is_none() && chaos.strategy.load(Relaxed) != strategy::DELAYED_STORES {
+    if fd.is_none() {
         KEY.store(key, Relaxed);
         SAVER.store(syscall::getpid(), Relaxed);
     }

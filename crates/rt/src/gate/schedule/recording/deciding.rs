@@ -5,10 +5,23 @@ use super::{
     start_slice,
 };
 use crate::gate::schedule::delaying::{self, Next};
+use crate::gate::schedule::sampling;
 use crate::state::thread::Thread;
 use core::sync::atomic::Ordering::Relaxed;
-use relive_dbi::{Context, Pace};
+use relive_dbi::{Cause, Context, Pace};
 use relive_strategy::{Decision, Planned};
+
+/// Whether the thread has stopped at a point whose countdown has run out.
+pub(super) fn takes_point(thread: &Thread, context: &Context, cause: Cause) -> bool {
+    // A single step passes over points, so the cause of the stop does not show every atomic instruction.
+    let is_atomic = code::is_atomic(context.ip);
+    let has_countdown = is_atomic || cause == Cause::Point && !code::is_pause(context.ip);
+    let is_taken = has_countdown && sampling::takes_instruction(thread, context);
+    if is_taken && is_atomic {
+        thread.serial.recording.script.has_synchronised.set(true);
+    }
+    is_taken
+}
 
 /// Returns the pace if the stop belongs to a search for stores to delay.
 pub(super) fn delay_stores(thread: &Thread, context: &Context, is_new: bool, is_scripted: bool) -> Option<Pace> {
@@ -40,10 +53,15 @@ pub(super) fn delay_stores(thread: &Thread, context: &Context, is_new: bool, is_
 }
 
 fn decide_at_synchronisation(thread: &Thread, context: &Context) -> Decision {
-    if !policy::counts_all_points() && !has_rival(thread) {
+    if !policy::is_adversarial() || !policy::counts_all_points() && !has_rival(thread) {
         return Decision::Continue;
     }
     let state = &thread.serial.recording;
+    // The slice was made longer for lack of a rival.
+    if state.is_alone.get() && has_rival(thread) {
+        state.is_alone.set(false);
+        start_slice(thread);
+    }
     // These delays are limited, and one for which all other threads wait changes nothing.
     if policy::slows_threads() && Queue::lock(thread.tid.get()).do_all_wait_for(state.member.get()) {
         return Decision::Continue;
@@ -53,15 +71,12 @@ fn decide_at_synchronisation(thread: &Thread, context: &Context) -> Decision {
 
 pub(super) fn decide_at_point(thread: &Thread, context: &Context) -> Decision {
     let state = &thread.serial.recording;
-    if code::is_pause(context.ip) {
-        return Decision::Continue;
-    }
-    if delaying::has_points() && !code::is_atomic(context.ip) && !policy::is_named(context.ip) {
-        delaying::count_visit(thread, context.ip);
-        return Decision::Continue;
-    }
-    if !policy::is_named(context.ip) {
-        return decide_at_synchronisation(thread, context);
+    if !policy::is_adversarial() || !policy::is_named(context.ip) {
+        return if code::is_atomic(context.ip) {
+            decide_at_synchronisation(thread, context)
+        } else {
+            Decision::Continue
+        };
     }
     state.hits.set(state.hits.get() + 1);
     state.follow(policy::at_access(state.member.get(), context.ip, state.hits.get()))

@@ -142,6 +142,7 @@ impl Launchers {
         let mut command = Command::new(options.relive);
         command.args(["record", "--quiet", "--chaos", "--for-hunt"]);
         command.args(options.record_options).arg("--").args(options.command);
+        options.test_programs.inspect(|programs| programs.prepare(&mut command));
         // The launcher's standard error is kept as the program's, and is searched for the launcher's last message.
         command.env_remove(relive_host::ENV_LOG);
         command.stdin(OwnedFd::from(stdin)).stdout(Stdio::null()).stderr(stderr);

@@ -38,6 +38,10 @@ impl Budget {
         }
     }
 
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.start.checked_add(self.time)
+    }
+
     pub(super) fn time_left(&self) -> Duration {
         self.time.saturating_sub(self.start.elapsed())
     }

@@ -1,11 +1,11 @@
 //! The oracle of a real shrinking: records the program under a given schedule, and compares its failure with the hunt's.
 
 use super::files::RunFiles;
-use super::job::{Job, Progress, RunPlan};
+use super::job::{Job, RunPlan};
 use super::launchers::Launchers;
 use super::script::Given;
 use super::trials::{Files, Observed, Schedule, Stop, Verdict};
-use super::{Failure, Found, HuntOptions, Summary, edits, wait};
+use super::{Failure, Found, HuntOptions, Summary, edits};
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::Outcome;
 use relive_session::record::{Plan, Steering};
@@ -72,7 +72,7 @@ impl<'a> Recorder<'a> {
             options,
             found,
             signature,
-            plan: Plan { random, longest_run, ..Plan::default() },
+            plan: Plan { random, longest_run, clock_divisor: found.plan.clock_divisor, ..Plan::default() },
             given: nearest.map(|process_key| Given::of(&found.inputs, process_key, seed)),
             timeout: longest_run
                 .map_or(options.timeout, |longest| options.timeout.min(longest * TRIAL_FACTOR + TRIAL_MARGIN)),
@@ -104,19 +104,8 @@ impl<'a> Recorder<'a> {
             script: schedule.script(),
         };
         let mut job = Job::start(self.options, &plan, &mut self.launchers, &self.blocked)?;
-        let verdict = loop {
-            if let Some(signal) = wait(std::slice::from_ref(&job), &self.blocked) {
-                return Err(Stop::Interrupted(signal));
-            }
-            if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-                return Err(Stop::OutOfTime);
-            }
-            match job.advance(self.options, &mut self.launchers, &self.blocked)? {
-                Progress::Failed(failure) => break self.judge(failure, &plan.files.trace()),
-                Progress::Passed => break Verdict::Passes,
-                Progress::Busy | Progress::Analysed(..) => {}
-            }
-        };
+        let failure = job.finish(self.options, &mut self.launchers, &self.blocked, self.deadline)?;
+        let verdict = failure.map_or(Verdict::Passes, |failure| self.judge(failure, &plan.files.trace()));
         Ok(Observed { verdict, log: job.thread_runs()?, files: Files(Some(plan.files)) })
     }
 

@@ -168,6 +168,13 @@ mod tests {
     }
 
     #[test]
+    fn a_skipped_subtest_does_not_hide_the_others() {
+        let text =
+            "test_a (m.T.test_a) ... \n  test_a (m.T.test_a) (i=0) ... skipped 'x'\nRan 1 test in 0.1s\nOK (skipped=1)";
+        assert_eq!(runner(text, 0), None);
+    }
+
+    #[test]
     fn an_option_can_empty_a_summary() {
         const FILTER: &str = "--test-name-pattern=typo";
         for (name, option, text) in [

@@ -3,9 +3,11 @@
 //! A `relive record --chaos` process makes one run at a time, so runs can go in parallel and none can disturb the next.
 //! Passing runs teach later ones how many scheduling points to expect. A few of them also go through the race
 //! detector, whose reports name the instructions at which a preemption matters most.
+#![forbid(unsafe_code)]
 
 mod budget;
 pub mod choices;
+mod costs;
 mod differences;
 mod edits;
 mod files;
@@ -14,25 +16,32 @@ mod inspect;
 mod job;
 mod knowledge;
 mod launchers;
+mod native;
+mod own_cost;
+mod planner;
 mod recorder;
 mod runners;
 mod script;
 mod shrink;
+mod test_programs;
 mod trials;
 mod visit;
 mod windows;
 
 use budget::Budget;
-use files::RunFiles;
+pub use costs::Costs;
 use findings::Conclusion;
 pub use findings::Findings;
 pub use inspect::{InspectError, compare};
-use job::{Analysis, Job, Progress, RunPlan};
-use knowledge::Knowledge;
+use job::{Analysis, Job, Progress};
 use launchers::Launchers;
 pub use launchers::{Request, Requests};
+use own_cost::Cause;
+pub use own_cost::Doubt;
+use planner::Planner;
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::Outcome;
+use relive_session::record::Plan;
 use relive_trace::manifest::Chaos;
 use relive_trace::script::ThreadRun;
 use runners::KnownSigns;
@@ -42,13 +51,19 @@ pub use shrink::{Pair, RUNS_MAX, Shrunk, shrink};
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
+pub use test_programs::TestPrograms;
 
 /// How often the time limits are checked.
 const TICK: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
 /// The search for candidates watches all data under locks, so it may take this many times as long as an analysis.
 const CANDIDATES_FACTOR: u32 = 10;
+/// The clocks stay slower if they were needed for more than one run in this many, because the trials cost more then.
+const RUNS_PER_TOO_SLOW_RUN: u64 = 8;
+/// A run may hang if it has taken this many times as long as the longest one that has passed, plus the margin.
+const UNFINISHED_FACTOR: u32 = 3;
+const UNFINISHED_MARGIN: Duration = Duration::from_secs(1);
 
 /// What to hunt in, and for how long.
 #[derive(Clone, Debug)]
@@ -57,17 +72,19 @@ pub struct HuntOptions<'a> {
     pub relive: &'a Path,
     /// The program and its arguments.
     pub command: &'a [OsString],
+    /// Where that command comes from, if it stands in for a test runner.
+    pub test_programs: Option<&'a TestPrograms>,
     /// Further options for `relive record`.
     pub record_options: &'a [OsString],
-    /// An empty folder for the runs. The caller removes it.
+    /// The absolute path of an empty folder for the runs. The caller removes it.
     pub scratch: &'a Path,
     /// The most runs.
     pub runs: u64,
-    /// No run starts after this time.
+    /// Only the first run goes on after this time.
     pub time: Option<Duration>,
     /// A run or a check that takes longer has failed.
     pub timeout: Duration,
-    /// The seed of the first run. Each further run gets the next number.
+    /// The first seed. The further ones are the next numbers.
     pub seed: u64,
     /// How many runs go in parallel.
     pub jobs: usize,
@@ -111,6 +128,11 @@ pub struct Found {
     pub trace: PathBuf,
     /// The files with its standard output and standard error. The latter ends with the output of the check.
     pub output: [PathBuf; 2],
+    /// Set if relive's own cost may have caused the failure.
+    pub doubt: Option<Doubt>,
+    plan: Plan,
+    started: SystemTime,
+    elapsed: Duration,
     /// `None` if they were not logged, or were too many.
     thread_runs: Option<Vec<ThreadRun>>,
     /// The times and random words that it has read, each after its tag.
@@ -134,11 +156,28 @@ pub struct Summary {
     pub candidates: usize,
     /// What relive has said during the first of them, such as that a program was not recorded.
     pub warnings: Vec<String>,
+    /// The runs that were still busy at their timeout, and then ended well.
+    pub overdue: u64,
+    /// The runs in which relive's cost has used up a time limit of the program.
+    pub too_slow: u64,
+    /// How many times more slowly the program's clocks have run since.
+    pub clock_divisor: Option<u32>,
+    /// The age of a run that the end of the hunt has cut off, if it had taken much longer than all others.
+    pub unfinished: Option<Duration>,
+    /// What each strategy has cost.
+    pub strategies: Costs,
     longest_run: Duration,
+    most_cpu_time: Duration,
 }
 
 impl Summary {
-    fn longest_run(&self) -> Option<Duration> {
+    /// The number of runs that count neither as passed nor as failed.
+    pub fn dropped(&self) -> u64 {
+        self.overdue + self.too_slow
+    }
+
+    /// The time of the longest run that has passed.
+    pub fn longest_run(&self) -> Option<Duration> {
         Some(self.longest_run).filter(|time| !time.is_zero())
     }
 }
@@ -199,12 +238,13 @@ pub fn hunt(options: &HuntOptions<'_>, on_passed: &mut dyn FnMut()) -> Result<(H
         options,
         launchers: Launchers::default(),
         blocked,
-        knowledge: Knowledge::default(),
+        planner: Planner::default(),
         budget: Budget::new(options),
         summary: Summary::default(),
     };
     let hunted = hunt.run(on_passed)?;
-    Ok((hunted, Summary { candidates: hunt.knowledge.candidate_count(), races: hunt.knowledge.seen, ..hunt.summary }))
+    let knowledge = hunt.planner.knowledge;
+    Ok((hunted, Summary { candidates: knowledge.candidate_count(), races: knowledge.seen, ..hunt.summary }))
 }
 
 /// Waits until one of `jobs` may have advanced. Returns the signal with which the user has ended the hunt, if any.
@@ -221,22 +261,17 @@ struct Hunt<'a> {
     options: &'a HuntOptions<'a>,
     launchers: Launchers,
     blocked: BlockedSignals,
-    knowledge: Knowledge,
+    planner: Planner,
     budget: Budget,
     summary: Summary,
 }
 
 impl Hunt<'_> {
     fn run(&mut self, on_passed: &mut dyn FnMut()) -> Result<Hunted, HuntError> {
-        let mut started = 0;
         let mut jobs: Vec<Job> = Vec::new();
         let signs = KnownSigns::default();
         loop {
-            while jobs.len() < self.options.jobs && started < self.options.runs && !self.budget.time_left().is_zero() {
-                started += 1;
-                let plan = self.plan(started);
-                jobs.push(Job::start(self.options, &plan, &mut self.launchers, &self.blocked)?);
-            }
+            self.start_or_end(&mut jobs)?;
             if jobs.is_empty() {
                 return Ok(Hunted::Nothing);
             }
@@ -249,7 +284,22 @@ impl Hunt<'_> {
                 job.check_verdict(&progress, self.options, &signs)?;
                 let next = match progress {
                     Progress::Busy => continue,
-                    Progress::Failed(failure) => return Ok(Hunted::Found(Box::new(job.found(failure)?))),
+                    Progress::Failed(failure) => {
+                        let found = job.found(failure)?;
+                        // The other runs would disturb the trials.
+                        let files: Vec<_> = jobs.drain(..).map(|job| job.files.clone()).collect();
+                        if let Some(found) = self.unless_own_cost(found) {
+                            return Ok(Hunted::Found(Box::new(found)));
+                        }
+                        files.iter().for_each(files::RunFiles::remove);
+                        break;
+                    }
+                    Progress::Passed if job.chaos.was_busy => {
+                        self.add_cost(job);
+                        self.summary.overdue += 1;
+                        jobs.swap_remove(index).remove_files();
+                        continue;
+                    }
                     Progress::Analysed(Analysis::Races, Findings { verdict: Conclusion::Races, .. })
                         if self.options.fails_on_races =>
                     {
@@ -269,30 +319,59 @@ impl Hunt<'_> {
         }
     }
 
-    fn plan(&mut self, run: u64) -> RunPlan<'static> {
-        const DELAY_MIN: Duration = Duration::from_millis(20);
-        let seed = self.options.seed.wrapping_add(run - 1);
-        // The delay must outlast the other threads, and must not cause a timeout.
-        let delay = (self.budget.shortest_run() * 2 + DELAY_MIN)
-            .min(self.options.timeout.saturating_sub(self.summary.longest_run) / 4);
-        let steered = if run.is_multiple_of(2) { self.knowledge.next_candidate(delay) } else { None };
-        let mut plan =
-            steered.or_else(|| self.knowledge.next_order(seed, delay)).unwrap_or_else(|| self.knowledge.plan(seed));
-        plan.longest_run = self.summary.longest_run();
-        RunPlan {
-            run,
-            files: RunFiles(self.options.scratch.join(run.to_string())),
-            seed,
-            plan,
-            timeout: self.options.timeout,
-            script: &[],
-            given: None,
+    /// Starts the runs for which there is room, or ends those for which there is no more time.
+    fn start_or_end(&mut self, jobs: &mut Vec<Job>) -> io::Result<()> {
+        let ended = self.summary.passed + self.summary.dropped();
+        let mut most = (self.options.jobs as u64).min(self.options.runs - ended);
+        if self.budget.time_left().is_zero() {
+            most = u64::from(ended == 0);
+            // An analysis has a deadline of its own, and still reports what it has.
+            for job in jobs.extract_if(.., |job| job.run > 1 && !job.is_in_analysis()) {
+                let is_long = |longest| job.elapsed() > longest * UNFINISHED_FACTOR + UNFINISHED_MARGIN;
+                if self.summary.longest_run().is_some_and(is_long) {
+                    self.summary.unfinished = Some(job.elapsed());
+                }
+            }
         }
+        while (jobs.len() as u64) < most {
+            let plan = self.planner.next(self.options, &mut self.summary, self.budget.shortest_run());
+            jobs.push(Job::start(self.options, &plan, &mut self.launchers, &self.blocked)?);
+        }
+        Ok(())
+    }
+
+    /// Returns the failed run, unless relive's cost has caused the failure.
+    fn unless_own_cost(&mut self, found: Found) -> Option<Found> {
+        let mut trials = own_cost::Trials {
+            options: self.options,
+            found: &found,
+            deadline: self.budget.deadline(),
+            launchers: &mut self.launchers,
+            blocked: &self.blocked,
+        };
+        match trials.cause(&self.summary) {
+            Cause::Program => Some(found),
+            Cause::Unknown(doubt) => Some(Found { doubt: Some(doubt), ..found }),
+            Cause::OwnCost(divisor) => {
+                self.summary.too_slow += 1;
+                if self.summary.too_slow * RUNS_PER_TOO_SLOW_RUN > self.summary.passed {
+                    self.summary.clock_divisor = Some(divisor);
+                }
+                None
+            }
+        }
+    }
+
+    fn add_cost(&mut self, job: &Job) {
+        let cpu_time = Duration::from_micros(job.chaos.cpu_us.unwrap_or(0));
+        self.summary.strategies.add(&job.chaos.strategy, job.elapsed().as_secs_f64(), cpu_time.as_secs_f64());
+        self.summary.most_cpu_time = self.summary.most_cpu_time.max(cpu_time);
     }
 
     /// Learns from a run that has passed. Returns its analysis and the time for that, if it gets one.
     fn after_run(&mut self, job: &Job) -> Option<(Analysis, Duration)> {
-        self.knowledge.add_points(&job.chaos.process_points);
+        self.planner.learn(job);
+        self.add_cost(job);
         self.budget.add_run(job.elapsed());
         if job.run == 1 {
             self.summary.warnings = job.own_lines().unwrap_or_default();
@@ -307,7 +386,7 @@ impl Hunt<'_> {
 
     fn after_analysis(&mut self, job: &Job, analysis: Analysis, findings: Findings) -> Option<(Analysis, Duration)> {
         if analysis == Analysis::Candidates {
-            self.knowledge.add_candidates(&findings.races);
+            self.planner.knowledge.add_candidates(&findings.races);
             return None;
         }
         let is_complete = findings.verdict != Conclusion::Unfinished && !job.was_cut_short();
@@ -317,7 +396,7 @@ impl Hunt<'_> {
                 self.summary.to_decide = to_decide;
             }
         }
-        self.knowledge.add_races(&findings.races);
+        self.planner.knowledge.add_races(&findings.races);
         self.summary.analysed += u64::from(is_complete);
         if !self.options.fails_on_races {
             self.budget.settle(job.elapsed(), is_complete);

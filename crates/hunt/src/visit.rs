@@ -1,6 +1,6 @@
 //! Visits the moments of a shrunk run, for what its event log cannot have: the numbers of goroutines, and Python's lines.
 
-use crate::logical::{self, LogicalError, Reader};
+use relive_analyses::logical::{self, LogicalError, Reader};
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::Inspector;
 use relive_host::launch::signals::BlockedSignals;

@@ -3,8 +3,8 @@
 use super::edits::preemptions;
 use super::shrink::Pair;
 use super::visit;
-use crate::logical::LogicalError;
-use crate::timeline::{collect_events, logged_replay};
+use relive_analyses::logical::LogicalError;
+use relive_analyses::timeline::{collect_events, logged_replay};
 use relive_host::launch::Runtime;
 use relive_languages::Language;
 use relive_session::replay::{Allow, Ending, Inspection, ReplayError, Replayer};
@@ -127,6 +127,10 @@ pub fn compare(pair: &Pair, traces: [&Path; 2], runtime: &Runtime) -> Result<Com
         if let Some(of_lines) = Comparison::of_lines(&[lines(0)?, lines(1)?]) {
             comparison = Comparison { mark: comparison.mark, ..of_lines };
         }
+    } else if language == Some(Language::Java) && comparison.failing.iter().all(|row| row.source.is_none()) {
+        // Steps inside the virtual machine mean nothing to its user.
+        comparison.failing.clear();
+        comparison.passing.clear();
     }
     if let Some(mark) = &comparison.mark {
         relive_store::decisive_switch::save(traces[0], mark)?;

@@ -115,7 +115,11 @@ impl Runner {
 /// Go's `ok` stands for a whole package, so skipped tests outweigh it only if nothing else has run.
 fn of_go(run: &Run<'_>, said: Said) -> Said {
     let has_passed = run.has_line("*--- PASS: *") || run.has_line("Benchmark* ns/op*");
-    if has_passed && run.has_line("--- SKIP: *") { Said::Ran } else { said }
+    // Without the go tool, each test program prints only `PASS`, after a warning if it ran nothing.
+    let count = |wanted: &str| run.lines.iter().filter(|line| *line == wanted).count();
+    let has_other_program = (1..count("PASS")).contains(&count("testing: warning: no tests to run"));
+    let has_run = if run.has_line("--- SKIP: *") { has_passed } else { has_other_program && !run.has_line("ok *") };
+    if has_run { Said::Ran } else { said }
 }
 
 /// A test with a `main` of its own prints no summary.
@@ -143,7 +147,9 @@ fn of_unittest(run: &Run<'_>, said: Said) -> Said {
     let shows_skips = has_letters || run.has_line("*skipped '*") || run.has_line("*skipped \"*");
     // A test's own output may precede its result, and that of the next test may follow a letter.
     let has_dot = run.lines.iter().any(|line| line.trim_start_matches('s').starts_with('.'));
-    if shows_skips && !has_dot && !run.has_line("*ok") { said } else { Said::Ran }
+    // A test with a skipped subtest prints no result of its own.
+    let has_subtest = run.has_line("* (*) (*) ... skipped *") || run.has_line("* (*) [*]* ... skipped *");
+    if shows_skips && !has_subtest && !has_dot && !run.has_line("*ok") { said } else { Said::Ran }
 }
 
 /// Newer versions of node leave out the tests that a filter excludes, and count each empty file as a test that passed.

@@ -37,6 +37,10 @@ impl Knowledge {
         }
     }
 
+    pub(super) fn expected_points(&self) -> Vec<(u8, u64)> {
+        self.points.iter().map(|(&slot, &points)| (slot, points)).collect()
+    }
+
     pub(super) fn add_races(&mut self, races: &[Race]) {
         for race in races {
             let pair = race.pair();
@@ -124,11 +128,7 @@ impl Knowledge {
         let count = if round.is_multiple_of(2) { 1 } else { CHAOS_ACCESSES / 2 };
         let races =
             self.races.iter().cycle().skip(round / 2 % self.races.len().max(1)).take(count.min(self.races.len()));
-        Plan {
-            accesses: races.flatten().copied().collect(),
-            expected_points: self.points.iter().map(|(&slot, &points)| (slot, points)).collect(),
-            ..Plan::default()
-        }
+        Plan { accesses: races.flatten().copied().collect(), ..Plan::default() }
     }
 }
 
@@ -146,7 +146,8 @@ mod tests {
         assert_eq!(known.plan(0), Plan::default());
         known.add_points(&[(3, 40)]);
         known.add_races(&[[2, 1], [1, 2], [16, 16]].map(race));
-        assert_eq!(known.plan(0), Plan { accesses: vec![1, 2], expected_points: vec![(3, 40)], ..Plan::default() });
+        assert_eq!(known.plan(0), Plan { accesses: vec![1, 2], ..Plan::default() });
+        assert_eq!(known.expected_points(), [(3, 40)]);
         assert_eq!(known.plan(16).accesses, [16, 16]);
         assert_eq!(known.plan(8).accesses, [1, 2, 16, 16]);
     }

@@ -5,7 +5,8 @@ use super::findings::Findings;
 use super::launchers::{GRACE, Launcher, Launchers, Reply, Request};
 use super::runners::KnownSigns;
 use super::script::{Given, Script};
-use super::{Failure, Found, HuntError, HuntOptions, NoTest};
+use super::trials::Stop;
+use super::{Failure, Found, HuntError, HuntOptions, NoTest, wait};
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::{Outcome, SupervisedChild};
 use relive_host::procfs;
@@ -23,7 +24,7 @@ use std::io::{self, Read};
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// What a run is to be.
 #[derive(Debug)]
@@ -66,7 +67,8 @@ pub(super) enum Progress {
 #[derive(Debug)]
 pub(super) struct Job {
     pub(super) run: u64,
-    files: RunFiles,
+    pub(super) files: RunFiles,
+    pub(super) plan: Plan,
     stage: Stage,
     /// `None` between stages.
     worker: Option<Worker>,
@@ -121,6 +123,7 @@ impl Job {
         Ok(Self {
             run,
             files: plan.files.clone(),
+            plan: plan.plan.clone(),
             stage: Stage::Record,
             worker: Some(Worker::Launcher(launcher)),
             was_cut_short: false,
@@ -186,6 +189,34 @@ impl Job {
         }
     }
 
+    /// Waits for the end of a trial, and returns its failure.
+    pub(super) fn finish(
+        &mut self,
+        options: &HuntOptions<'_>,
+        launchers: &mut Launchers,
+        blocked: &BlockedSignals,
+        deadline: Option<Instant>,
+    ) -> Result<Option<Failure>, Stop> {
+        loop {
+            if let Some(signal) = wait(std::slice::from_ref(self), blocked) {
+                return Err(Stop::Interrupted(signal));
+            }
+            if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                return Err(Stop::OutOfTime);
+            }
+            match self.advance(options, launchers, blocked)? {
+                Progress::Failed(failure) => return Ok(Some(failure)),
+                Progress::Passed => return Ok(None),
+                Progress::Busy | Progress::Analysed(..) => {}
+            }
+        }
+    }
+
+    /// Whether the run has passed, and is being analysed.
+    pub(super) fn is_in_analysis(&self) -> bool {
+        matches!(self.stage, Stage::Analysis(_))
+    }
+
     fn begin(
         &mut self,
         stage: Stage,
@@ -234,6 +265,10 @@ impl Job {
             chaos: self.chaos.clone(),
             trace: self.files.trace(),
             output: self.files.output(),
+            doubt: None,
+            plan: self.plan.clone(),
+            started: SystemTime::now() - self.elapsed(),
+            elapsed: self.elapsed(),
             thread_runs: self.thread_runs()?,
             inputs: self.script.as_ref().map_or(Ok(Vec::new()), Script::inputs)?,
         })
@@ -367,7 +402,7 @@ impl Job {
 }
 
 /// Sends `signal` to the process `pid`, and kills all that it has started.
-fn kill_descendants(pid: u32, signal: Signal) {
+pub(super) fn kill_descendants(pid: u32, signal: Signal) {
     procfs::signal(pid, signal);
     for (other, _) in procfs::descendants(pid, &[]) {
         procfs::signal(other, Signal::KILL);

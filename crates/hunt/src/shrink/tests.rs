@@ -1,8 +1,8 @@
 //! Tests of shrinking on a model: threads that take a fixed number of steps, and a bug that depends on their order.
 
 use super::{RUNS_MAX, Shrunk, search};
-use crate::hunt::edits::preemptions;
-use crate::hunt::trials::{Files, Observed, Schedule, Stop, Trials, Verdict};
+use crate::edits::preemptions;
+use crate::trials::{Files, Observed, Schedule, Stop, Trials, Verdict};
 use relive_strategy::random::output;
 use relive_trace::script::{Preemption, ThreadRun};
 

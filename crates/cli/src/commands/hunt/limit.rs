@@ -1,0 +1,57 @@
+//! Keeps the replays behind a hunt's report within `--time`, and starts none after Ctrl-C.
+
+use anyhow::{Result, bail};
+use relive_host::launch::signals::{BlockedSignals, is_asked_to_end};
+use relive_host::procfs;
+use rustix::process::Signal;
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+
+/// The report may take this much longer than the hunt's time.
+const REPORT_TIME: Duration = Duration::from_millis(2500);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The end of a hunt's time, with the share of `--why`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limit(pub(super) Option<Instant>);
+
+impl Limit {
+    /// When the trials of `--why` end. The last quarter of the time is left for its replays.
+    pub(super) fn for_trials(self) -> Option<Instant> {
+        let now = Instant::now();
+        self.0.map(|end| now + end.saturating_duration_since(now) / 4 * 3)
+    }
+
+    fn check(self) -> Result<()> {
+        if is_asked_to_end() {
+            bail!("the hunt was interrupted");
+        }
+        if self.0.is_some_and(|end| end.elapsed() > REPORT_TIME) {
+            bail!("the time was up");
+        }
+        Ok(())
+    }
+
+    /// Does `work`. Its replays are killed at the limit, and whatever it has made of that is thrown away.
+    pub(super) fn within<T>(self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.check()?;
+        std::thread::scope(|scope| {
+            let (working, has_finished) = channel::<()>();
+            // The new thread must not take the signals that a replay waits for.
+            let blocked = BlockedSignals::new()?;
+            scope.spawn(move || {
+                while has_finished.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    if self.check().is_err() {
+                        for (pid, _) in procfs::descendants(std::process::id(), &[]) {
+                            procfs::signal(pid, Signal::KILL);
+                        }
+                    }
+                }
+            });
+            drop(blocked);
+            let result = work();
+            drop(working);
+            self.check().and(result)
+        })
+    }
+}

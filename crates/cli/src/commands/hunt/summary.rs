@@ -1,0 +1,102 @@
+//! Says what the runs of a hunt that have not failed amount to.
+
+use super::{DEFAULT_RUNS, HuntArgs};
+use crate::{message, output};
+use humantime::format_duration;
+use relive_hunt::Summary;
+use std::ffi::{OsStr, OsString};
+
+/// Fewer runs miss a failure of one run in a hundred with a probability of over 5 %.
+const FEW_RUNS: u64 = 299;
+
+pub(super) fn report_no_failure(summary: &Summary, seconds: f64, options: &HuntArgs) {
+    let runs = output::counted(summary.passed, "run");
+    if options.races && summary.undecided > 0 {
+        message::say(format_args!("undecided: possible races in {} of {runs} ({seconds:.1} s)", summary.undecided));
+        summary.to_decide.iter().for_each(|line| message::say(relive_timeline::printable(line.clone())));
+    } else {
+        message::say(format_args!("no failure in {runs} ({seconds:.1} s)"));
+        if summary.passed < FEW_RUNS {
+            advise_more_runs(summary, seconds, options);
+        }
+    }
+    mention_races(summary, options);
+}
+
+fn mention_races(summary: &Summary, options: &HuntArgs) {
+    if let Some(first) = summary.races.first() {
+        let count = output::counted(summary.races.len() as u64, "data race");
+        message::say(format_args!("the runs had {count}; --races makes that a failure, and keeps its trace"));
+        message::say(format_args!("  {}", relive_timeline::printable(first.clone())));
+    }
+    if options.races && summary.analysed < summary.passed {
+        let count = output::counted(summary.passed - summary.analysed, "run");
+        message::say(format_args!(
+            "the race analysis of {count} did not finish; allow more time, or see what `relive races --live` says"
+        ));
+    }
+    if summary.candidates > 0 {
+        let count = output::counted(summary.candidates as u64, "pair");
+        message::say(format_args!(
+            "only locks have ordered {count} of accesses without a common lock; no run made them race"
+        ));
+    }
+}
+
+fn advise_more_runs(summary: &Summary, seconds: f64, options: &HuntArgs) {
+    let missed = 100.0 * 0.99f64.powi(summary.passed as i32);
+    message::say(format_args!(
+        "that proves little: so few runs miss a failure of one run in 100 in {missed:.0} % of hunts"
+    ));
+    let runs = f64::from(summary.passed.max(1) as u32);
+    let minutes = (seconds / runs * f64::from(DEFAULT_RUNS as u32) / 60.0).ceil();
+    message::say(format_args!("for {DEFAULT_RUNS} runs, in about {minutes} min: {}", longer_hunt(options)));
+}
+
+/// The same command, with the default number of runs and new seeds.
+fn longer_hunt(options: &HuntArgs) -> String {
+    let mut words: Vec<OsString> = vec!["relive".into(), "hunt".into()];
+    let flags = [("--why", options.why), ("--races", options.races), ("--allow-no-tests", options.allow_no_tests)];
+    words.extend(flags.into_iter().filter(|&(_, is_set)| is_set).map(|(flag, _)| flag.into()));
+    let mut add = |option: &str, value: &OsStr| words.extend([option.into(), value.to_owned()]);
+    if humantime::parse_duration(super::DEFAULT_TIMEOUT) != Ok(options.timeout) {
+        add("--timeout", format_duration(options.timeout).to_string().as_ref());
+    }
+    if options.jobs > 1 {
+        add("--jobs", options.jobs.to_string().as_ref());
+    }
+    options.check.iter().for_each(|check| add("--check", check));
+    options.suppressions.iter().for_each(|file| add("--suppressions", file.as_ref()));
+    options.output.iter().for_each(|folder| add("--output", folder.as_ref()));
+    words.extend(options.record_options());
+    words.push("--".into());
+    output::command(words.iter().chain(&options.program).map(AsRef::as_ref))
+}
+
+pub(super) fn report_dropped(summary: &Summary, options: &HuntArgs) {
+    if summary.overdue > 0 {
+        message::say(format_args!(
+            "dropped {} that took over {}, but ended well under a plain schedule; a longer --timeout counts such runs",
+            output::counted(summary.overdue, "run"),
+            format_duration(options.timeout)
+        ));
+    }
+    if summary.too_slow > 0 {
+        let runs = output::counted(summary.too_slow, "run");
+        message::say(format_args!("dropped {runs} in which relive's own cost used up a time limit of the program"));
+    }
+    if let Some(divisor) = summary.clock_divisor {
+        message::say(format_args!("in the later runs, the program's clocks ran {divisor} times more slowly"));
+    }
+}
+
+pub(super) fn report_unfinished(summary: &Summary) {
+    let Some((age, longest)) = summary.unfinished.zip(summary.longest_run()) else { return };
+    let timeout = 2 * longest.as_secs() + 2;
+    message::say(format_args!(
+        "the last run may hang: it had taken {:.1} s when the time was up, and no other took over {:.1} s; to catch it, \
+         add --timeout {timeout}s",
+        age.as_secs_f64(),
+        longest.as_secs_f64()
+    ));
+}
