@@ -75,7 +75,7 @@ pub use register::{Gpr, GprSet};
 pub use routine::RoutineWriter;
 pub use schedule::{
     BUDGET_MAX, COUNTDOWN_DEPTHS, COUNTDOWNS, Cause, Countdown, Countdowns, MemoryOperand, Pace, PointKind, Progress,
-    Scheduler, SyscallAction, blocks_signals, deferred_signal, leave_lsl_alone, operand_address,
+    Scheduler, SyscallAction, blocks_signals, deferred_signal, leave_lsl_alone,
 };
 pub use thread::Thread;
 pub use tool::{Access, AccessKind, DecodedBlock, Note, Plain, Site, Tool, Treatment};

@@ -242,11 +242,6 @@ impl MemoryOperand {
     }
 }
 
-/// The [address](MemoryOperand::address) that the instruction accesses before which a thread has stopped.
-pub fn operand_address(context: &Context) -> Option<u64> {
-    MemoryOperand::at(context.ip).address(context)
-}
-
 /// `mov rax, 15; syscall`: libc's signal restorer. Beside a translated host it is not counted, because it also follows handlers that run in
 /// only one of two executions.
 pub(crate) const RESTORER: [u8; 9] = [0x48, 0xC7, 0xC0, 0x0F, 0, 0, 0, 0x0F, 0x05];

@@ -60,7 +60,8 @@ impl Budget {
         // The margin covers the time that it takes to end an analysis.
         let whole = (self.time / 6).min(self.shortest_run().saturating_mul(self.runs) / 5);
         let left = whole.saturating_sub(self.spent).min(self.time_left());
-        if !run.is_power_of_two() || left < self.expected?.max(self.last_run * FACTOR_MIN) {
+        let is_power_of_four = run.is_power_of_two() && run.ilog2().is_multiple_of(2);
+        if !is_power_of_four || left < self.expected?.max(self.last_run * FACTOR_MIN) {
             return None;
         }
         self.expected = None;
@@ -92,7 +93,7 @@ mod tests {
 
     #[test]
     fn analyses_get_at_most_a_fifth_of_the_hunt() {
-        assert_eq!(spent(Budget::of(Duration::MAX, 100), 2), HOUR * 14);
+        assert_eq!(spent(Budget::of(Duration::MAX, 100), 2), HOUR * 8);
         assert_eq!(spent(Budget::of(Duration::MAX, 100), 9), HOUR * 18);
         assert_eq!(spent(Budget::of(HOUR * 60, u32::MAX), 500), HOUR * 10);
         assert_eq!(spent(Budget::of(HOUR * 10, u32::MAX), 1), Duration::ZERO);

@@ -9,6 +9,7 @@ use super::{code, is_driven, script};
 use crate::state::control;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use relive_dbi::ordering::Decoded;
 use relive_dbi::{Context, Gpr};
 use relive_strategy::{Candidate, Kind, Parameters, Planned, Policy, Slice, priority};
 use relive_sys::sync::lock::Lock;
@@ -187,7 +188,9 @@ pub(super) fn at_synchronisation(member: u32, context: &Context) -> Planned {
     let place = context.ip ^ context.general[usize::from(Gpr::RSP.number())] << 52;
     // The object of a call is not known here, so its place stands for it.
     let has_object = has_strategy(strategy::FEW_OBJECTS) && code::is_atomic(context.ip);
-    let object = || if has_object { relive_dbi::operand_address(context).unwrap_or(place) } else { place };
+    // SAFETY: the translator has just read this code.
+    let operand = || unsafe { Decoded::in_readable_page(context.ip) }.operand(context, 0);
+    let object = || if has_object { operand().map_or(place, |(address, _)| address) } else { place };
     at_point(member, |policy| policy.at_synchronisation(place, object))
 }
 
