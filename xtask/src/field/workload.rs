@@ -1,6 +1,7 @@
 //! Reads the list of workloads, and builds their programs and inputs. The list's header explains its keys.
 
 use crate::run::{self, Failure, Outcome, at};
+use crate::setup::conda;
 use serde::Deserialize;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,8 @@ pub(super) struct Workload {
     pub(super) about: String,
     #[serde(default)]
     pub(super) packages: Vec<String>,
+    #[serde(default)]
+    pub(super) conda: Vec<String>,
     #[serde(default)]
     pub(super) build: String,
     pub(super) command: String,
@@ -123,6 +126,9 @@ impl Workload {
         run::recreate(folder)?;
         let work = folder.join("work");
         fs::create_dir(&work).map_err(at(&work))?;
+        if !self.conda.is_empty() {
+            conda::install(&folder.join("packages"), &self.conda.iter().map(String::as_str).collect::<Vec<_>>())?;
+        }
         for script in self.scripts() {
             let mut shell = Command::new("sh");
             shell.args(["-ec", script]).current_dir(&work).env("SOURCES", sources()).env("PATH", search_path());
