@@ -73,7 +73,7 @@ pub(super) struct Job {
     /// `None` between stages.
     worker: Option<Worker>,
     was_cut_short: bool,
-    started: Instant,
+    pub(super) started: Instant,
     /// When the current stage is ended. A recording has its own timeout.
     deadline: Option<Instant>,
     pub(super) chaos: Chaos,

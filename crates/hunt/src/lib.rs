@@ -80,7 +80,7 @@ pub struct HuntOptions<'a> {
     pub scratch: &'a Path,
     /// The most runs.
     pub runs: u64,
-    /// Only the first run goes on after this time.
+    /// Only the first run, and one that may hang, goes on after this time.
     pub time: Option<Duration>,
     /// A run or a check that takes longer has failed.
     pub timeout: Duration,
@@ -162,8 +162,6 @@ pub struct Summary {
     pub too_slow: u64,
     /// How many times more slowly the program's clocks have run since.
     pub clock_divisor: Option<u32>,
-    /// The age of a run that the end of the hunt has cut off, if it had taken much longer than all others.
-    pub unfinished: Option<Duration>,
     /// What each strategy has cost.
     pub strategies: Costs,
     longest_run: Duration,
@@ -176,8 +174,7 @@ impl Summary {
         self.overdue + self.too_slow
     }
 
-    /// The time of the longest run that has passed.
-    pub fn longest_run(&self) -> Option<Duration> {
+    fn longest_run(&self) -> Option<Duration> {
         Some(self.longest_run).filter(|time| !time.is_zero())
     }
 }
@@ -326,18 +323,19 @@ impl Hunt<'_> {
         if self.budget.time_left().is_zero() {
             most = u64::from(ended == 0);
             // An analysis has a deadline of its own, and still reports what it has.
-            for job in jobs.extract_if(.., |job| job.run > 1 && !job.is_in_analysis()) {
-                let is_long = |longest| job.elapsed() > longest * UNFINISHED_FACTOR + UNFINISHED_MARGIN;
-                if self.summary.longest_run().is_some_and(is_long) {
-                    self.summary.unfinished = Some(job.elapsed());
-                }
-            }
+            jobs.retain(|job| job.run == 1 || job.is_in_analysis() || self.may_hang(job));
         }
         while (jobs.len() as u64) < most {
             let plan = self.planner.next(self.options, &mut self.summary, self.budget.shortest_run());
             jobs.push(Job::start(self.options, &plan, &mut self.launchers, &self.blocked)?);
         }
         Ok(())
+    }
+
+    /// Whether the run had taken far longer than all others when the time was up. Only its timeout can decide then.
+    fn may_hang(&self, job: &Job) -> bool {
+        let Some((deadline, longest)) = self.budget.deadline().zip(self.summary.longest_run()) else { return false };
+        deadline.saturating_duration_since(job.started) > longest * UNFINISHED_FACTOR + UNFINISHED_MARGIN
     }
 
     /// Returns the failed run, unless relive's cost has caused the failure.

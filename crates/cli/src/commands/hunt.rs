@@ -57,7 +57,7 @@ pub(crate) struct HuntArgs {
     /// Stop after this many runs [default: 1000, or no limit with --time]
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     runs: Option<u64>,
-    /// End after this time, such as 90s or 10m, but finish the first run; --why gets what is left, and at least a quarter of it
+    /// End after this time, such as 90s or 10m, but finish the first run and one that seems to hang; --why gets what is left, and at least a quarter of it
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     time: Option<Duration>,
     /// Count a run as failed if it takes longer than this, unless only its strategy has slowed it
@@ -243,6 +243,7 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
         Hunted::Nothing if options.races && (summary.analysed == 0 || summary.undecided > 0) => {
             (OWN_FAILURE, Value::Null)
         }
+        Hunted::Nothing if summary.passed == 0 => (OWN_FAILURE, Value::Null),
         Hunted::Nothing => (0, Value::Null),
     };
     if options.json {
@@ -251,7 +252,6 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
             "analysed": summary.analysed, "races": summary.races, "unconfirmed": summary.candidates,
             "undecided": summary.undecided, "to_decide": summary.to_decide,
             "dropped": summary.dropped(), "clock_divisor": summary.clock_divisor, "strategies": summary.strategies,
-            "unfinished_seconds": summary.unfinished.map(|age| age.as_secs_f64()),
         }))?;
     }
     if failure.is_null() {
@@ -259,9 +259,6 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
     }
     if status == OWN_FAILURE || failure.is_null() && !options.quiet && !options.json {
         summary::report_no_failure(&summary, seconds, options);
-    }
-    if failure.is_null() {
-        summary::report_unfinished(&summary);
     }
     Ok(status)
 }

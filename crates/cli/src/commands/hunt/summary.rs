@@ -14,6 +14,8 @@ pub(super) fn report_no_failure(summary: &Summary, seconds: f64, options: &HuntA
     if options.races && summary.undecided > 0 {
         message::say(format_args!("undecided: possible races in {} of {runs} ({seconds:.1} s)", summary.undecided));
         summary.to_decide.iter().for_each(|line| message::say(relive_timeline::printable(line.clone())));
+    } else if summary.passed == 0 {
+        message::say(format_args!("no run has passed ({seconds:.1} s); for more runs: {}", longer_hunt(options)));
     } else {
         message::say(format_args!("no failure in {runs} ({seconds:.1} s)"));
         if summary.passed < FEW_RUNS {
@@ -48,7 +50,7 @@ fn advise_more_runs(summary: &Summary, seconds: f64, options: &HuntArgs) {
     message::say(format_args!(
         "that proves little: so few runs miss a failure of one run in 100 in {missed:.0} % of hunts"
     ));
-    let runs = f64::from(summary.passed.max(1) as u32);
+    let runs = f64::from(summary.passed as u32);
     let minutes = (seconds / runs * f64::from(DEFAULT_RUNS as u32) / 60.0).ceil();
     message::say(format_args!("for {DEFAULT_RUNS} runs, in about {minutes} min: {}", longer_hunt(options)));
 }
@@ -88,15 +90,4 @@ pub(super) fn report_dropped(summary: &Summary, options: &HuntArgs) {
     if let Some(divisor) = summary.clock_divisor {
         message::say(format_args!("in the later runs, the program's clocks ran {divisor} times more slowly"));
     }
-}
-
-pub(super) fn report_unfinished(summary: &Summary) {
-    let Some((age, longest)) = summary.unfinished.zip(summary.longest_run()) else { return };
-    let timeout = 2 * longest.as_secs() + 2;
-    message::say(format_args!(
-        "the last run may hang: it had taken {:.1} s when the time was up, and no other took over {:.1} s; to catch it, \
-         add --timeout {timeout}s",
-        age.as_secs_f64(),
-        longest.as_secs_f64()
-    ));
 }

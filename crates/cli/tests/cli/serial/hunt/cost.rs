@@ -67,8 +67,19 @@ fn a_livelock_is_still_found() {
     assert!(failure["kind"] == "timeout" && failure["run"] == 2 && failure["own_cost"].is_null(), "{failure}");
 }
 
+#[test(full)]
+fn a_run_that_hangs_when_the_time_is_up_is_still_found() {
+    let (status, result) = hunt(&Sandbox::new(), "--time 12s --timeout 13s -- sh -c 'mkdir once || sleep 3600'");
+    assert!(status == Some(66) && result["failure"]["kind"] == "timeout", "{result}");
+}
+
+#[test(full)]
+fn a_hunt_that_has_dropped_every_run_is_no_success() {
+    assert_eq!(hunt_in_limits("-n 1 ./program late", 125)["dropped"], 1);
+}
+
 #[test]
-fn only_the_first_run_goes_beyond_the_time() {
+fn the_time_ends_a_later_run_but_not_the_first() {
     let sandbox = Sandbox::new();
     for time in ["1ns", "1s"] {
         let command = format!("sh -c 'mkdir {time} || sleep 3600'");
