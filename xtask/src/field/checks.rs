@@ -99,7 +99,7 @@ pub(super) fn try_workload<'w>(workload: &'w Workload, steps: &Steps) -> Outcome
         ("locks", judge_analysis(&relive(steps, "locks", &format!("locks {TRACE}"), budget)?)),
         ("gdb", judge_gdb(&relive(steps, "gdb", &debug, budget)?)),
         // The hunt comes last, because its runs may change files that the trace refers to.
-        ("hunt", judge_hunt(&relive(steps, "hunt", &format!("{HUNT} --json -- {}", workload.command), budget)?)),
+        ("hunt", hunt(steps, &workload.command, budget)?),
     ];
     Ok(row(result, Some(Recording { level, cpu_seconds: recorded.times.cpu, bytes, analyses })))
 }
@@ -205,6 +205,15 @@ fn judge_analysis(ended: &Ended) -> Verdict {
         Some(125) if ended.stdout.starts_with(b"undecided; ") => Ok(format!("undecided, {:.1} s", ended.times.wall)),
         _ => Err(fault("fails", ended)),
     }
+}
+
+/// The first run of a hunt is plain, so a slow workload gets a second hunt, with an adversarial run.
+fn hunt(steps: &Steps, command: &str, budget: Duration) -> Outcome<Verdict> {
+    let mut ended = relive(steps, "hunt", &format!("{HUNT} --json -- {command}"), budget)?;
+    if ended.status == Some(0) && json(&ended)["passed"] == 1 {
+        ended = relive(steps, "hunt", &format!("hunt -n 2 --json -- {command}"), budget)?;
+    }
+    Ok(judge_hunt(&ended))
 }
 
 fn judge_hunt(ended: &Ended) -> Verdict {
