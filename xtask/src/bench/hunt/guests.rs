@@ -92,7 +92,7 @@ fn until_failure(paths: &Paths, hunter: &Hunter<'_>, time: Duration) -> Result<(
         }
         // No bug here ends in a timeout, so that would be relive's own slowness.
         let failure = &hunt.result["failure"];
-        runs.push(failure["run"].as_u64().filter(|_| failure["kind"] != "timeout"));
+        runs.push(if failure["kind"] == "timeout" { None } else { failure["run"].as_u64() });
         cpu += hunt.times.cpu;
     }
     Ok((runs, cpu))

@@ -177,7 +177,10 @@ pub(super) fn keep_and_report(
     let slowed =
         found.chaos.clock_divisor.map(|divisor| format!(", clocks {divisor} times slower")).unwrap_or_default();
     message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy}{poisoned}{slowed})"));
-    let own_cost = found.doubt.filter(|_| kind != "deadlock").map(|doubt| show_doubt(doubt, found.failure));
+    let own_cost = match found.doubt {
+        Some(doubt) if kind != "deadlock" => show_doubt(doubt, found.failure),
+        _ => Value::Null,
+    };
     if let Some(recording) = Recording::open(&folder).ok().filter(Recording::ends_early) {
         message::say(format_args!("the recording ends before the run did: {}", why_it_ends(&recording, None)));
     }

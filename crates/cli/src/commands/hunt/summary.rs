@@ -48,7 +48,7 @@ fn mention_races(summary: &Summary, options: &HuntArgs) {
 fn advise_more_runs(summary: &Summary, seconds: f64, options: &HuntArgs) {
     let missed = 100.0 * 0.99f64.powi(summary.passed as i32);
     message::say(format_args!(
-        "that proves little: so few runs miss a failure of one run in 100 in {missed:.0} % of hunts"
+        "that proves little: a test that fails once in 100 runs would pass such a hunt {missed:.0} % of the time"
     ));
     let runs = f64::from(summary.passed as u32);
     let minutes = (seconds / runs * f64::from(DEFAULT_RUNS as u32) / 60.0).ceil();

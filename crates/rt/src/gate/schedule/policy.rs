@@ -20,8 +20,8 @@ static POLICY: Lock<Policy> = Lock::new(Policy::UNSEEDED);
 /// This process has the plain strategy, whatever the run has.
 static IS_SPARED: AtomicBool = AtomicBool::new(false);
 /// The member that the strategy is about to preempt.
-static PREEMPTED: AtomicU32 = AtomicU32::new(NOBODY);
-const NOBODY: u32 = u32::MAX;
+static PREEMPTED: AtomicU32 = AtomicU32::new(NO_MEMBER);
+const NO_MEMBER: u32 = u32::MAX;
 
 pub(super) fn chaos() -> &'static Chaos {
     &control::control_block().scheduler.chaos
@@ -150,8 +150,8 @@ pub(super) fn choose<'a>(runnable: impl Members<'a>) -> Option<u32> {
     });
     let mut policy = POLICY.lock();
     let chosen = policy.choose(&candidates);
-    let preempted = PREEMPTED.swap(NOBODY, Relaxed);
-    if preempted != NOBODY && chosen != Some(preempted) {
+    let preempted = PREEMPTED.swap(NO_MEMBER, Relaxed);
+    if preempted != NO_MEMBER && chosen != Some(preempted) {
         policy.pay_for_switch();
     }
     chosen
