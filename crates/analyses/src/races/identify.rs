@@ -118,7 +118,7 @@ impl Detector {
         let is_cxx_runtime = |module: &RawModule| base_name(module.path()).starts_with("libstdc++");
         self.is_for_races()
             && !lines.follows_atomics
-            && reached_end(&settled.last.ending)
+            && !matches!(settled.last.ending, Ending::Interrupted(_))
             && settled
                 .found
                 .all_images()
@@ -135,9 +135,14 @@ impl Detector {
     ) -> Result<Settled, ReplayError> {
         let mut following = WatchedLines { follows_atomics: true, ..lines.clone() };
         task.folder.answer_queries(&self.replayer).map_err(ReplayError::Races)?;
-        let second = self.settle(task, &mut following, Assumed::Unordered, on_pass)?;
+        let mut second = self.settle(task, &mut following, Assumed::Unordered, on_pass)?;
         if matches!(second.last.ending, Ending::Interrupted(_)) {
             return Ok(Settled { last: second.last, ..first });
+        }
+        // The sync level does not record who the last owner was, so the counts themselves can make a replay diverge.
+        if !reached_end(&second.last.ending) && second.report.races.is_empty() {
+            add_as_possible(&mut second.found, &first.found, None);
+            return Ok(Settled { report: Report::new(&second.found, task.options), ..second });
         }
         if !reached_end(&second.last.ending) || second.report.races.len() >= first.report.races.len() {
             return Ok(first);

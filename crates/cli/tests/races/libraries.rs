@@ -101,6 +101,17 @@ fn the_last_owner_of_an_exceptions_message_frees_it_at_every_level() {
 }
 
 #[test(full)]
+fn a_replay_with_another_last_owner_proves_no_race() {
+    let site = built("g++ -O2 $G/message.cpp");
+    for _ in 0..relive_testing::repetitions(4, 40) {
+        let ended = site.run("relive races --live --level sync -- ./a.out cold");
+        let said = format!("{}{}", ended.text(), ended.stderr);
+        assert!(said.starts_with("no data races\n") || said.contains("diverged"), "{said}");
+        assert!(!said.contains("certain: "), "{said}");
+    }
+}
+
+#[test(full)]
 fn the_last_owner_of_any_object_of_libstdcxx_frees_it() {
     const PROGRAMS: &str = "filesystem_error recursive locale exception_ptr runtime_error logic_error system_error \
                             callbacks init directory shared_ptr weak_ptr future";
