@@ -111,12 +111,18 @@ fn source(programs: &[&str]) -> String {
     format!("{text}int main(void) {{ for (int round = 0; round < 3; round++) {{ {calls} }} }}\n")
 }
 
-/// The outcomes of each program in so many recordings. Each recording must replay, and the model must allow each outcome.
-fn observed(programs: &[&str], flags: &[&str], runs: usize) -> Vec<BTreeSet<String>> {
+/// The outcomes of each program in at least so many recordings. Each must replay, and the model must allow each outcome.
+/// Further seeds search for the outcomes that begin as `wanted` says; the rarest comes in about one recording of twenty.
+fn observed(programs: &[&str], flags: &[&str], runs: usize, wanted: &[&str]) -> Vec<BTreeSet<String>> {
+    const RUNS_MAX: usize = 400;
     let sandbox = Sandbox::new();
     sandbox.build_with("program", &source(programs), flags);
-    let mut outcomes = vec![BTreeSet::new(); programs.len()];
-    for seed in (8..).step_by(16).take(runs) {
+    let mut outcomes = vec![BTreeSet::<String>::new(); programs.len()];
+    for (run, seed) in (8..).step_by(16).take(RUNS_MAX).enumerate() {
+        let has_all = wanted.iter().zip(&outcomes).all(|(start, seen)| seen.iter().any(|it| it.starts_with(start)));
+        if run >= runs && has_all {
+            break;
+        }
         let recorded = succeeds(&sandbox, &format!("$RELIVE record --chaos --seed {seed} ./program")).stdout;
         assert_eq!(succeeds(&sandbox, "$RELIVE replay").stdout, recorded, "seed {seed}");
         for (number, outcome) in recorded.lines().map(|line| line.split_once(' ').unwrap()) {
@@ -162,7 +168,8 @@ const LITMUS: [(&str, &str, bool); 16] = [
 #[test(full)]
 fn litmus_tests_show_the_allowed_outcomes_and_no_other() {
     for flags in [&["-O1"][..], &["-O1", "-static"]].into_iter().take(repetitions(1, 2)) {
-        let seen = observed(&LITMUS.map(|it| it.0), flags, repetitions(24, 100));
+        let wanted = LITMUS.map(|(_, outcome, is_allowed)| if is_allowed { outcome } else { "" });
+        let seen = observed(&LITMUS.map(|it| it.0), flags, repetitions(24, 100), &wanted);
         for ((program, outcome, is_allowed), seen) in LITMUS.into_iter().zip(seen) {
             let found = [allowed(program), seen].map(|all| all.iter().any(|it| it.starts_with(outcome)));
             assert_eq!(found, [is_allowed; 2], "{program}: {outcome} in the model, and with {flags:?}");
@@ -181,7 +188,7 @@ fn random_programs_have_only_outcomes_of_the_model() {
         let programs: Vec<String> =
             (0..16).map(|n| (0..2 + n / 12).map(|_| thread()).collect::<Vec<_>>().join("|")).collect();
         let programs: Vec<&str> = programs.iter().map(String::as_str).collect();
-        for (program, seen) in programs.iter().zip(observed(&programs, &[["-O1", "-O0"][seed % 2]], 3)) {
+        for (program, seen) in programs.iter().zip(observed(&programs, &[["-O1", "-O0"][seed % 2]], 3, &[])) {
             relaxed += seen.difference(&allowed(&program.replace(' ', " F "))).count();
         }
     }
