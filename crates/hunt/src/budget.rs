@@ -19,6 +19,8 @@ pub(super) struct Budget {
     spent: Duration,
     /// What the next analysis is expected to take. `None` while one runs, and after one that did not finish.
     expected: Option<Duration>,
+    /// The last analysis has given the next runs enough to try.
+    skips_next: bool,
 }
 
 impl Budget {
@@ -35,6 +37,7 @@ impl Budget {
             last_run: Duration::ZERO,
             spent: Duration::ZERO,
             expected: Some(Duration::ZERO),
+            skips_next: false,
         }
     }
 
@@ -61,11 +64,18 @@ impl Budget {
         let whole = (self.time / 6).min(self.shortest_run().saturating_mul(self.runs) / 5);
         let left = whole.saturating_sub(self.spent).min(self.time_left());
         let is_power_of_four = run.is_power_of_two() && run.ilog2().is_multiple_of(2);
-        if !is_power_of_four || left < self.expected?.max(self.last_run * FACTOR_MIN) {
+        if !is_power_of_four || std::mem::take(&mut self.skips_next) {
+            return None;
+        }
+        if left < self.expected?.max(self.last_run * FACTOR_MIN) {
             return None;
         }
         self.expected = None;
         Some(left.min(self.last_run * FACTOR_MAX + EXTRA_MAX))
+    }
+
+    pub(super) fn skip_next(&mut self) {
+        self.skips_next = true;
     }
 
     pub(super) fn settle(&mut self, time: Duration, is_complete: bool) {

@@ -398,6 +398,9 @@ impl Hunt<'_> {
         self.summary.analysed += u64::from(is_complete);
         if !self.options.fails_on_races {
             self.budget.settle(job.elapsed(), is_complete);
+            if findings.races.iter().any(|race| race.counts) {
+                self.budget.skip_next();
+            }
             return None;
         }
         let time = (job.elapsed() * CANDIDATES_FACTOR + Duration::from_secs(5)).min(self.budget.time_left());

@@ -14,8 +14,12 @@ pub(crate) const STEP: i64 = SWITCH / 16;
 const SWITCHES_MIN: u64 = 1000;
 /// It may have this many others before it has done any work.
 const ADVANCE: i64 = 500;
-/// Visit number n to a place is numbered with the probability `FIRST_VISITS / n`.
+/// A new thread often begins a new test, which gets this many whatever the earlier ones have spent.
+const ADVANCE_OF_THREAD: i64 = 64;
+/// Visit number n to a place is numbered with the probability `FIRST_VISITS / n`. Beyond `HOT_VISITS` that falls with the
+/// square of n, so even an endless loop has only about 54 numbered points.
 const FIRST_VISITS: u64 = 16;
+const HOT_VISITS: u64 = 64;
 /// The threads must take turns even without credit, and a large debt would silence the rest of the run.
 const DEBT_MAX: i64 = 32 * SWITCH;
 const PLACES: usize = 4096;
@@ -79,7 +83,8 @@ impl Budget {
     pub(crate) fn visit(&mut self, place: u64) -> u64 {
         let visits = &mut self.visits[random::output(place) as usize % PLACES];
         *visits = visits.saturating_add(1);
-        self.is_numbered = self.random.below((*visits).into()) < FIRST_VISITS;
+        let visits = u64::from(*visits);
+        self.is_numbered = self.random.below(visits.max(visits * visits / HOT_VISITS)) < FIRST_VISITS;
         if self.is_numbered {
             self.points += 1;
             let switches = self.switches.clamp(SWITCHES_MIN, u32::MAX.into());
@@ -96,6 +101,10 @@ impl Budget {
 
     pub(crate) fn add_work(&mut self, ticks: u64) {
         self.from_work.credit = self.from_work.credit.saturating_add_unsigned(ticks);
+    }
+
+    pub(crate) fn add_thread(&mut self) {
+        self.from_work = Account { credit: self.from_work.credit.max(ADVANCE_OF_THREAD * SWITCH), least: 0 };
     }
 
     pub(crate) fn allows_switch(&self) -> bool {
@@ -138,7 +147,10 @@ mod tests {
     fn a_hot_loop_leaves_the_other_places_their_switches() {
         let mut budget = Budget::new(1, 0, 0);
         assert!(switches(&mut budget, std::iter::repeat_n(0, 50_000), 1) < 1000);
-        assert!(budget.points() < 200);
+        assert!(budget.points() < 80);
+        assert!(!budget.allows_short_slice());
+        budget.add_thread();
+        assert!(budget.allows_short_slice());
         assert_eq!(switches(&mut budget, (1..=20).cycle().take(200), 1), 200);
     }
 

@@ -28,8 +28,8 @@ use crate::strategies::uniform::Uniform;
 const STEPS_AFTER_SLICE_MAX: u64 = 24;
 /// While the budget is used up, each slice has at least this many ticks.
 const SAVING_TICKS: u64 = 1 << 17;
-/// After this many slices, some ends of slices let a random thread run. Lowered priorities keep one order for ever, in
-/// which a thread may never find the work that it polls for.
+/// After this many slices without a new thread, some ends of slices let a random thread run. Lowered priorities keep one
+/// order for ever, in which a thread may never find the work that it polls for.
 const ORDERED_SLICES: u64 = 64;
 
 /// Names a strategy.
@@ -202,6 +202,8 @@ impl Policy {
 
     /// The priority of a new thread.
     pub fn first_priority(&mut self) -> u64 {
+        self.budget.add_thread();
+        self.slices_ended = 0;
         priority::initial(&mut self.random)
     }
 
