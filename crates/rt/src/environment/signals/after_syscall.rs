@@ -2,7 +2,8 @@
 //!
 //! Most signals are deferred to the thread's next operation (`deferred`), and the program can't tell that from a signal
 //! that came a little later. It can tell if the call itself sent, raised or unblocked the signal, or failed with
-//! `EINTR` because of it. Such a signal is deferred only until the call is recorded. A [`RETURNS`] record before its
+//! `EINTR` because of it, or has read what the sender of a `kill` wrote afterwards.
+//! Such a signal is deferred only until the call is recorded. A [`RETURNS`] record before its
 //! `Signal` record tells the replay to deliver it at the return of that call.
 
 use super::masks;
@@ -12,7 +13,7 @@ use crate::gate::signals::deferred::{self, AtReturn};
 use crate::state::control::{self, Mode};
 use crate::state::slow_path;
 use crate::state::thread::{self, Thread};
-use relive_calls::Call;
+use relive_calls::{Call, Order};
 use relive_sys::abi::tls;
 use relive_sys::linux::constants::neg_errno::EINTR;
 
@@ -36,7 +37,9 @@ pub(crate) fn recorded(thread: &Thread, number: usize, result: isize, sends: boo
         let was_raised = thread.signals.raised_by_call.take();
         // A replay may repeat or skip a wait that timed out, so no handler can be tied to one.
         let timed_out = result == 0 && syscalls::may_time_out(number);
-        if (sends || was_raised || result == EINTR) && !timed_out {
+        let reads = matches!(relive_calls::row(number).order, Some(Order::Acquires | Order::Awaits | Order::Reaps));
+        let sees_sender = reads && result >= 0 && thread.signals.is_from_kill.get();
+        if (sends || was_raised || sees_sender || result == EINTR) && !timed_out {
             deferred::deliver_at_return(thread, 0);
         }
     }

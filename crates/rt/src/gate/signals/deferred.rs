@@ -47,7 +47,7 @@ use relive_patch::syscalls::program_call::is_program_syscall;
 use relive_sys::abi::tls;
 use relive_sys::linux::constants;
 use relive_sys::linux::constants::{SI_TIMER, futex};
-use relive_sys::linux::signal::{Context, Info, Interrupted, SI_MESGQ, SI_QUEUE, bit, block, queue, unblock};
+use relive_sys::linux::signal::{Context, Info, Interrupted, SI_MESGQ, SI_QUEUE, SI_USER, bit, block, queue, unblock};
 use relive_sys::linux::syscall::number::FUTEX;
 use relive_trace::control::cause;
 use relive_trace::record::{IN_USER_CODE, RETURNS, Record};
@@ -79,6 +79,8 @@ pub struct Deferred {
     pub(super) is_delivering: Cell<bool>,
     /// A signal was deferred that the thread's current system call may have raised.
     pub(crate) raised_by_call: Cell<bool>,
+    /// A signal was deferred that a process has sent with `kill`.
+    pub(crate) is_from_kill: Cell<bool>,
     /// The next `rt_sigprocmask` is the effect of an event, after which the interceptor runs the handlers.
     pub mask_call_is_event: Cell<bool>,
     /// The number of other `rt_sigprocmask` calls that unblocked a signal; see [`AtReturn`].
@@ -109,6 +111,7 @@ impl Deferred {
         is_creating_process: Cell::new(false),
         is_delivering: Cell::new(false),
         raised_by_call: Cell::new(false),
+        is_from_kill: Cell::new(false),
         mask_call_is_event: Cell::new(false),
         unblockings: Cell::new(0),
         sends: Cell::new(0),
@@ -174,6 +177,9 @@ pub fn on_arrival(thread: &Thread, info: &mut Info, context: &mut Context, now: 
     if is_in_call && may_come_from_call(info) {
         thread.signals.raised_by_call.set(true);
         count_send(thread);
+    }
+    if info.code == SI_USER && !thread.serial.is_on() {
+        thread.signals.is_from_kill.set(true);
     }
     // A timer's signals may arrive faster than deferred ones are handled.
     let may_run = !inside && (info.code == SI_TIMER || !is_in_call && !thread.serial.is_on());
@@ -325,6 +331,7 @@ fn deliver(thread: &Thread, call: Option<(u32, u32)>) {
 
 fn deliver_each(thread: &Thread, call: Option<(u32, u32)>) {
     thread.signals.raised_by_call.set(false);
+    thread.signals.is_from_kill.set(false);
     for _ in 0..change(thread, |machine, linux| machine.begin_batch(linux)) {
         let Some(info) = change(thread, |machine, linux| machine.take_in_batch(linux)) else { return };
         if let Some((delivered, unblockings)) = call {
