@@ -130,6 +130,8 @@ pub fn finish_deferred_exit() {
 pub fn before_kernel_exit() {
     if control::mode() == Mode::Record {
         upcalls::finish_all_writes();
+        // A replay runs no handler from here on. To the sender, the process has simply ended first.
+        syscall::block_signals();
         kernel_clock::ending();
         control::leave_process();
     } else if control::mode() == Mode::Replay && is_overtaken_by_signal() {
