@@ -108,7 +108,15 @@ fn blamed<'a>(parent: &Node, children: &'a [Node]) -> Option<&'a Node> {
         return crashed.or(failed.next());
     }
     if Kind::Shell.includes(&parent.name) {
-        return failed.find(|child| child.is_last || child.has_crashed() || child.status() == parent.status());
+        // With `pipefail` a shell passes a broken pipe on too.
+        let with_same_status = || {
+            children
+                .iter()
+                .rfind(|child| child.outcome == Some(Outcome::Killed(SIGPIPE)) && child.status() == parent.status())
+        };
+        return failed
+            .find(|child| child.is_last || child.has_crashed() || child.status() == parent.status())
+            .or_else(with_same_status);
     }
     // Other programs kill their helpers in the normal course of things.
     // A runtime such as Go's adds threads at any time, so the status of the last child counts as a sign too.

@@ -1,6 +1,6 @@
 //! The recipes of `docs/hunt.md`: hunts through test runners.
 
-use super::{shell, succeeds, with_guest};
+use super::{hunt, shell, succeeds, with_guest};
 use relive_testing::needs;
 use relive_testing::sandbox::Sandbox;
 
@@ -161,4 +161,10 @@ fn go_test_also_runs_in_a_recording_or_else_is_refused() {
     for command in ["GOENV=off go test -vet=off .", "go test -run None ."] {
         expect_no_test(&sandbox, &format!("env -C module {GO_CACHE} {command}"), "go test");
     }
+}
+
+#[test(full)]
+fn a_broken_pipe_is_blamed_if_the_shell_passes_it_on() {
+    let (_, result) = hunt(&Sandbox::new(), "bash -o pipefail -c 'yes | grep -q y'");
+    assert_eq!(result["failure"]["process"]["ending"], "was killed by SIGPIPE", "{result}");
 }
