@@ -20,6 +20,9 @@ const ADVANCE_OF_THREAD: i64 = 64;
 /// square of n, so even an endless loop has only about 54 numbered points.
 const FIRST_VISITS: u64 = 16;
 const HOT_VISITS: u64 = 64;
+/// A run is little but hot loops if one place has had this many visits, and the run at most so many numbered points.
+const LOOP_VISITS: u64 = 512;
+const LOOP_POINTS_MAX: u64 = 256;
 /// The threads must take turns even without credit, and a large debt would silence the rest of the run.
 const DEBT_MAX: i64 = 32 * SWITCH;
 const PLACES: usize = 4096;
@@ -53,6 +56,7 @@ pub(crate) struct Budget {
     /// The number of numbered points so far.
     points: u64,
     visits: [u16; PLACES],
+    most_visits: u64,
     for_points: Account,
     from_work: Account,
     /// The running thread is at a numbered point, or a few steps beyond it.
@@ -68,6 +72,7 @@ impl Budget {
             expected_points,
             points: 0,
             visits: [0; PLACES],
+            most_visits: 0,
             for_points: Account { credit: 0, least: 0 },
             from_work: Account { credit: ADVANCE * SWITCH, least: 0 },
             is_numbered: false,
@@ -84,6 +89,7 @@ impl Budget {
         let visits = &mut self.visits[random::output(place) as usize % PLACES];
         *visits = visits.saturating_add(1);
         let visits = u64::from(*visits);
+        self.most_visits = self.most_visits.max(visits);
         self.is_numbered = self.random.below(visits.max(visits * visits / HOT_VISITS)) < FIRST_VISITS;
         if self.is_numbered {
             self.points += 1;
@@ -101,6 +107,10 @@ impl Budget {
 
     pub(crate) fn add_work(&mut self, ticks: u64) {
         self.from_work.credit = self.from_work.credit.saturating_add_unsigned(ticks);
+    }
+
+    pub(crate) fn has_only_hot_loops(&self) -> bool {
+        self.most_visits >= LOOP_VISITS && self.points <= LOOP_POINTS_MAX
     }
 
     pub(crate) fn add_thread(&mut self) {

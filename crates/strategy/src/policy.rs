@@ -23,6 +23,7 @@ use crate::strategies::scripted::Scripted;
 use crate::strategies::slow_threads::SlowThreads;
 use crate::strategies::starvation::Starvation;
 use crate::strategies::uniform::Uniform;
+use crate::strategies::woken_first::WokenFirst;
 
 /// A slice ends at most this many instructions after its last tick, so that a switch can come before any instruction.
 const STEPS_AFTER_SLICE_MAX: u64 = 24;
@@ -61,6 +62,8 @@ pub enum Kind {
     DelayedStores,
     /// The named accesses are pairs, and the second of each waits for the first.
     RaceOrder,
+    /// Like [`Self::Uniform`], and a thread that has woken another one often sleeps.
+    WokenFirst,
 }
 
 /// Everything that determines a policy.
@@ -84,7 +87,6 @@ pub struct Parameters {
 
 /// Holds any strategy in place, because the runtime has no heap for a `Box`.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "a process has only one")]
 enum AnyStrategy {
     RoundRobin(RoundRobin),
     Driven(Driven),
@@ -99,6 +101,7 @@ enum AnyStrategy {
     SlowThreads(SlowThreads),
     DelayedStores(DelayedStores),
     RaceOrder(RaceOrder),
+    WokenFirst(WokenFirst),
 }
 
 impl AnyStrategy {
@@ -115,6 +118,7 @@ impl AnyStrategy {
             Kind::Uniform => Self::Uniform(walk),
             Kind::Starvation => Self::Starvation(Starvation { walk, changes }),
             Kind::SlowThreads => Self::SlowThreads(SlowThreads::new(random, walk, changes)),
+            Kind::WokenFirst => Self::WokenFirst(WokenFirst::new(random, walk)),
             Kind::HoldBack => Self::HoldBack(HoldBack::new(random)),
             Kind::DelayedAccess => {
                 Self::DelayedAccess(DelayedAccess { passing: Some(parameters.changes), delay_us: parameters.delay_us })
@@ -137,6 +141,7 @@ impl AnyStrategy {
             Self::Uniform(strategy) => strategy,
             Self::Starvation(strategy) => strategy,
             Self::SlowThreads(strategy) => strategy,
+            Self::WokenFirst(strategy) => strategy,
             Self::HoldBack(strategy) => strategy,
             Self::DelayedAccess(strategy) => strategy,
             Self::Scripted(strategy) => strategy,
@@ -156,6 +161,8 @@ pub struct Policy {
     budget: Budget,
     slices_ended: u64,
     chooses_at_random: bool,
+    /// Its parameters, while it may start afresh.
+    restart: Option<Parameters>,
 }
 
 impl Policy {
@@ -166,6 +173,7 @@ impl Policy {
         budget: Budget::new(0, 0, 0),
         slices_ended: 0,
         chooses_at_random: false,
+        restart: None,
     };
 
     /// Makes the random choices that hold for the whole run.
@@ -176,6 +184,7 @@ impl Policy {
             strategy,
             random,
             budget: Budget::new(parameters.seed, parameters.switches, parameters.expected_points),
+            restart: (parameters.kind != Kind::DelayedAccess).then_some(parameters),
             ..Self::UNSEEDED
         }
     }
@@ -198,6 +207,16 @@ impl Policy {
     /// Called at each single step of a [`Probe`].
     pub fn pay_for_step(&mut self) {
         self.budget.pay(budget::STEP);
+    }
+
+    /// Called before a thread is added. If hot loops have used up the change points and the budget, the policy starts
+    /// afresh for what follows, once. Returns whether it has, so that [`Self::points`] is 0 again.
+    pub fn restart_after_hot_loops(&mut self) -> bool {
+        let Some(parameters) = self.restart.take_if(|_| self.budget.has_only_hot_loops()) else { return false };
+        *self = Self { restart: None, ..Self::new(parameters) };
+        // The first priority is that of the main thread.
+        self.first_priority();
+        true
     }
 
     /// The priority of a new thread.
@@ -261,6 +280,11 @@ impl Policy {
         // call. So three switches in five come later, and short distances are the likeliest.
         let steps_max = 1 << self.random.below(6);
         Planned::new(decision, 1 + self.random.below(steps_max))
+    }
+
+    /// Decides in place of [`Self::at_synchronisation`] if that has woken another thread, and the strategy cares.
+    pub fn after_wake(&mut self, place: u64) -> Option<Decision> {
+        self.strategy.get().after_wake(&mut self.random, place)
     }
 
     /// Decides before an access that the launcher has named. `hits` is how often the thread has reached one.

@@ -13,6 +13,7 @@ pub(crate) mod scripted;
 pub(crate) mod slow_threads;
 pub(crate) mod starvation;
 pub(crate) mod uniform;
+pub(crate) mod woken_first;
 
 use crate::decision::Decision;
 use crate::random::Random;
@@ -36,6 +37,11 @@ pub(crate) trait Strategy {
     /// over if [`Self::choose`] prefers it.
     fn at_point(&mut self, _random: &mut Random, _point: u64) -> Decision {
         Decision::Offer
+    }
+
+    /// Decides when the thread has woken another one at `place`. `None` makes it a point like any other.
+    fn after_wake(&mut self, _random: &mut Random, _place: u64) -> Option<Decision> {
+        None
     }
 
     /// Decides when a thread reaches a named access for the `hits`-th time. `None` makes it a point like any other.

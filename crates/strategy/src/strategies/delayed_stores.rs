@@ -10,6 +10,8 @@ use crate::{Decision, Probe, slice};
 
 /// The n-th occasion at a place is taken with the probability `EAGERNESS / (EAGERNESS + n)`.
 const EAGERNESS: u64 = 6;
+/// Half of the windows are followed by a yield, at one of the next so many points.
+const POINTS_TO_YIELD_MAX: u64 = 3;
 const PLACES: usize = 512;
 
 #[derive(Debug)]
@@ -18,6 +20,9 @@ pub(crate) struct DelayedStores {
     points_per_yield: u64,
     /// The occasions that pass without a switch. The others need time to act on what they cannot see yet.
     calm: u64,
+    /// The thread that runs after a window yields at this point from now, as inside a critical section that both have
+    /// entered. With 0 it does not.
+    points_to_yield: u64,
     occasions: [u16; PLACES],
 }
 
@@ -27,6 +32,7 @@ impl DelayedStores {
             slice_doublings: random.below(4),
             points_per_yield: 4 << random.below(5),
             calm: 0,
+            points_to_yield: 0,
             occasions: [0; PLACES],
         }
     }
@@ -42,7 +48,9 @@ impl Strategy for DelayedStores {
     }
 
     fn at_point(&mut self, random: &mut Random, point: u64) -> Decision {
-        if self.calm == 0 && random.one_in(self.points_per_yield + point / 64) {
+        let is_due = self.points_to_yield == 1;
+        self.points_to_yield = self.points_to_yield.saturating_sub(1);
+        if is_due || self.calm == 0 && random.one_in(self.points_per_yield + point / 64) {
             Decision::Yield
         } else {
             Decision::Continue
@@ -61,6 +69,7 @@ impl Strategy for DelayedStores {
             return None;
         }
         self.calm = (1 << random.below(7)) - 1;
+        self.points_to_yield = if random.one_in(2) { 1 + random.below(POINTS_TO_YIELD_MAX) } else { 0 };
         let [stores, loads] = [3, 4].map(|doublings| 1 << random.below(doublings));
         Some(Probe { passed_stores: random.below(stores), loads: 1 + random.below(2 * loads) })
     }

@@ -194,3 +194,17 @@ fn threads_yield_only_at_the_chosen_objects_and_not_always_there() {
     let chosen: Vec<usize> = (0..100).map(&mut yields).filter(|&count| count > 0).collect();
     assert!((5..70).contains(&chosen.len()) && chosen.iter().all(|count| (60..140).contains(count)), "{chosen:?}");
 }
+
+#[test]
+fn the_threads_after_a_hot_loop_get_the_decisions_of_a_run_without_it() {
+    let decisions = |additions: u64| {
+        let mut policy = Policy::new(Parameters { changes: 2, expected_points: 20, ..parameters(Kind::Pct, 1) });
+        policy.first_priority();
+        for _ in 0..additions {
+            policy.at_synchronisation(0, || 0);
+        }
+        assert_eq!(policy.restart_after_hot_loops(), additions > 0);
+        core::array::from_fn::<_, 20, _>(|place| policy.at_synchronisation(place as u64, || 0))
+    };
+    assert_eq!(decisions(5000), decisions(0));
+}
