@@ -174,11 +174,16 @@ impl<'a> Reader<'a> {
         Ok(self.runtime.interpreted_line(&process, &NativeThread { fs_base: step.fs_base, ..NativeThread::default() }))
     }
 
+    /// All logical threads at the present moment, without the futexes on which they wait.
+    pub(crate) fn present_threads(&self, inspector: &mut Inspector<'_>) -> Result<Vec<LogicalThread>, LogicalError> {
+        self.all(inspector, None, &[])
+    }
+
     /// All logical threads at the present moment. `last` has the native ones at the end, of which `process` has the waits.
     fn all(
         &self,
         inspector: &mut Inspector<'_>,
-        process: &Unfinished,
+        process: Option<&Unfinished>,
         last: &[Thread],
     ) -> Result<Vec<LogicalThread>, LogicalError> {
         let mut halt = inspector.halt()?;
@@ -188,7 +193,7 @@ impl<'a> Reader<'a> {
         for (thread, id) in halt.threads.iter().zip(identity(self.recording, &halt).thread_ids) {
             let mut native = NativeThread { id, ..view.native(thread) };
             let stays = last.iter().any(|it| it.index == thread.index && view.native(it).registers == native.registers);
-            if stays && let Some(awaited) = process.awaited.get(&native.name) {
+            if stays && let Some(awaited) = process.and_then(|process| process.awaited.get(&native.name)) {
                 native.awaited = Some(awaited.address);
                 native.is_timed = awaited.is_timed;
             }
@@ -231,7 +236,7 @@ pub fn at_end(replayer: Replayer, process: &Unfinished) -> Result<Option<Vec<Log
     if process.has_ended {
         end = reader.go_before_shutdown(&mut inspector, end)?;
     }
-    let mut threads = reader.all(&mut inspector, process, &last)?;
+    let mut threads = reader.all(&mut inspector, Some(process), &last)?;
     if end < very_end {
         // The thread that runs here may have finished by the end, so the events do not show that it goes on.
         threads.push(LogicalThread::driver());

@@ -13,6 +13,7 @@ mod report;
 mod sent;
 mod start;
 mod value;
+mod visited;
 
 use crate::logical::{self, LogicalError, Reader};
 pub use buffered::{Reordering, reordering};
@@ -39,6 +40,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Instant;
+pub use visited::{Scene, scene_at};
 
 /// The exit status of a Rust program or test that has panicked.
 const PANIC_STATUS: i32 = 101;

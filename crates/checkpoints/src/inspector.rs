@@ -162,6 +162,13 @@ impl<'a> Inspector<'a> {
         self.present()
     }
 
+    /// Goes on to the `count`-th system call with this `number`, and returns its moment.
+    pub fn go_to_call(&mut self, number: u64, count: u64) -> Result<Moment, EngineError> {
+        self.memory = None;
+        self.timeline.run_to_call(number, count, &mut || must_stop(self.blocked, self.deadline))?;
+        Ok(self.stop()?.at)
+    }
+
     /// Goes to the MPI step with this number, and returns its moment.
     pub fn go_to_mpi_step(&mut self, number: u64) -> Result<Moment, EngineError> {
         self.memory = None;
@@ -199,6 +206,17 @@ impl<'a> Inspector<'a> {
             self.timeline.run_to_ticket(ticket, &mut || must_stop(self.blocked, self.deadline))?;
         }
         Ok(self.run()?.1)
+    }
+
+    /// The clock value at which the process comes under the scheduler. Call this before the process runs.
+    pub fn start_of_first_run(&mut self) -> Result<u64, EngineError> {
+        self.memory = None;
+        match self.timeline.run_to_ticket(0, &mut || must_stop(self.blocked, self.deadline)) {
+            Ok(()) if let (0, start) = self.run()? => Ok(start),
+            // It has been under the scheduler from its start.
+            Ok(()) | Err(EngineError::Unrepeatable) => Ok(0),
+            Err(error) => Err(error),
+        }
     }
 
     /// Goes to the last instruction of a process that a signal has killed without a halt.

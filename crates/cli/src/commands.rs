@@ -50,7 +50,7 @@ pub(crate) fn definition() -> clap::Command {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a program and record it
-    Record(RecordArgs),
+    Record(Box<RecordArgs>),
     /// Record a program under adversarial thread schedules until it fails
     Hunt(hunt::HuntArgs),
     /// Follow the bad value of a crash back to where it came from

@@ -217,6 +217,7 @@ impl Trials<'_> {
                 .map_or(options.timeout, |longest| options.timeout.min(longest * 4 + JOB_TRIAL_MARGIN)),
             script: &[],
             given: None,
+            changes: None,
         };
         let launchers = &mut Launchers::default();
         let mut job = Job::start(options, &plan, launchers, &self.blocked)?;

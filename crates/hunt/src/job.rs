@@ -5,6 +5,8 @@ use super::findings::Findings;
 use super::launchers::{GRACE, Launcher, Launchers, Reply, Request};
 use super::runners::KnownSigns;
 use super::script::{Given, Script};
+use super::shared_file::SharedFile;
+use super::stalls::{self, Made};
 use super::trials::Stop;
 use super::{Failure, Found, HuntError, HuntOptions, NoTest, wait};
 use relive_host::launch::signals::BlockedSignals;
@@ -18,7 +20,9 @@ use relive_trace::job::{rank_folder, ranks_in};
 use relive_trace::layout::{FileHeader, end, stop};
 use relive_trace::manifest::{self, Chaos, FileEntry, Hang, Manifest, State};
 use relive_trace::script::ThreadRun;
+use relive_trace::stalls::{Change, Visit};
 use rustix::process::Signal;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::fd::BorrowedFd;
@@ -37,6 +41,8 @@ pub(super) struct RunPlan<'a> {
     pub(super) timeout: Duration,
     pub(super) script: &'a [ThreadRun],
     pub(super) given: Option<&'a Given>,
+    /// Unless this is `None`, the run also logs its visits.
+    pub(super) changes: Option<Vec<Change>>,
 }
 
 /// What the race detector looks for.
@@ -80,6 +86,8 @@ pub(super) struct Job {
     /// That of the finished recording. An MPI job has one for each rank instead.
     manifest: Option<Manifest>,
     script: Option<Script>,
+    changes: Vec<Change>,
+    stalls: Option<SharedFile>,
 }
 
 /// The process that does a job's current stage.
@@ -111,12 +119,19 @@ impl Job {
     ) -> io::Result<Self> {
         let RunPlan { run, seed, timeout, .. } = *plan;
         let script = options.logs_thread_runs.then(|| Script::new(plan.script, plan.given)).transpose()?;
+        let stalls = plan.changes.as_deref().map(stalls::file_with).transpose()?;
+        let changes = plan.changes.clone().unwrap_or_default();
         let request = Request {
             trace: plan.files.trace().into(),
             output: plan.files.output().map(Into::into),
             seed,
             timeout,
-            plan: Plan { script: script.as_ref().map(Script::path), ..plan.plan.clone() },
+            plan: Plan {
+                script: script.as_ref().map(|script| script.0.path()),
+                stalls: stalls.as_ref().map(SharedFile::path),
+                stall_time: stalls::total(&changes),
+                ..plan.plan.clone()
+            },
         };
         log::debug!("run {run} has seed {seed}");
         let launcher = launchers.start(options, &request, blocked)?;
@@ -132,6 +147,8 @@ impl Job {
             chaos: Chaos::default(),
             manifest: None,
             script,
+            changes,
+            stalls,
         })
     }
 
@@ -258,6 +275,20 @@ impl Job {
         self.script.as_ref().map_or(Ok(None), Script::logged)
     }
 
+    pub(super) fn visits(&self) -> io::Result<Vec<Visit>> {
+        self.stalls.as_ref().map_or(Ok(Vec::new()), stalls::visits_in)
+    }
+
+    /// The most that its stalls really take.
+    pub(super) fn stall_time(&self) -> Duration {
+        stalls::total(&self.changes) * self.plan.clock_divisor.unwrap_or(1)
+    }
+
+    /// The stalls and variations that the run has had.
+    pub(super) fn made(&self) -> io::Result<Vec<Made>> {
+        Ok(if self.changes.is_empty() { Vec::new() } else { Made::among(&self.visits()?, &self.changes) })
+    }
+
     pub(super) fn found(&self, failure: Failure) -> io::Result<Found> {
         Ok(Found {
             run: self.run,
@@ -266,6 +297,8 @@ impl Job {
             trace: self.files.trace(),
             output: self.files.output(),
             doubt: None,
+            made: self.made()?,
+            process_keys: self.script.as_ref().map_or(Ok(Vec::new()), Script::process_keys)?,
             plan: self.plan.clone(),
             started: SystemTime::now() - self.elapsed(),
             elapsed: self.elapsed(),
@@ -403,9 +436,26 @@ impl Job {
 
 /// Sends `signal` to the process `pid`, and kills all that it has started.
 pub(super) fn kill_descendants(pid: u32, signal: Signal) {
+    const SCANS_MAX: usize = 8;
+    // The children of a process that has ended could not be found, so none may end or fork before all are known.
+    procfs::signal(pid, Signal::STOP);
+    let mut stopped = BTreeSet::new();
+    for _ in 0..SCANS_MAX {
+        let before = stopped.len();
+        for (other, _) in procfs::descendants(pid, &[]) {
+            procfs::signal(other, Signal::STOP);
+            stopped.insert(other);
+        }
+        if stopped.len() == before {
+            break;
+        }
+    }
     procfs::signal(pid, signal);
-    for (other, _) in procfs::descendants(pid, &[]) {
+    for other in stopped {
         procfs::signal(other, Signal::KILL);
+    }
+    if signal != Signal::STOP {
+        procfs::signal(pid, Signal::CONT);
     }
 }
 

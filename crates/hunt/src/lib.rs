@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod budget;
+mod causes;
 pub mod choices;
 mod costs;
 mod differences;
@@ -20,15 +21,19 @@ mod native;
 mod own_cost;
 mod planner;
 mod recorder;
+pub mod report;
 mod runners;
 mod script;
+mod shared_file;
 mod shrink;
+mod stalls;
 mod test_programs;
 mod trials;
 mod visit;
 mod windows;
 
 use budget::Budget;
+pub use causes::{ByChanges, ByInput, Decided, Decider, Source, explain};
 pub use costs::Costs;
 use findings::Conclusion;
 pub use findings::Findings;
@@ -47,7 +52,8 @@ use relive_trace::script::ThreadRun;
 use runners::KnownSigns;
 pub use runners::NoTest;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-pub use shrink::{Pair, RUNS_MAX, Shrunk, shrink};
+pub use shrink::{Pair, RUNS_MAX, Shrunk};
+pub use stalls::{Made, Variation};
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -84,6 +90,10 @@ pub struct HuntOptions<'a> {
     pub time: Option<Duration>,
     /// A run or a check that takes longer has failed.
     pub timeout: Duration,
+    /// The most that the stalls of one run add up to.
+    pub max_stall: Duration,
+    /// What some runs change besides the timing.
+    pub variations: &'a [Variation],
     /// The first seed. The further ones are the next numbers.
     pub seed: u64,
     /// How many runs go in parallel.
@@ -96,7 +106,7 @@ pub struct HuntOptions<'a> {
     pub fails_on_races: bool,
     /// Files that hide races.
     pub suppressions: &'a [PathBuf],
-    /// Each run logs its thread runs, so that [`shrink`] can start from the failed one.
+    /// Each run logs its thread runs, so that [`explain`] can start from the failed one.
     pub logs_thread_runs: bool,
 }
 
@@ -130,7 +140,11 @@ pub struct Found {
     pub output: [PathBuf; 2],
     /// Set if relive's own cost may have caused the failure.
     pub doubt: Option<Doubt>,
+    /// Its stalls and variations.
+    pub made: Vec<Made>,
     plan: Plan,
+    /// The key of each process, by its index.
+    process_keys: Vec<u64>,
     started: SystemTime,
     elapsed: Duration,
     /// `None` if they were not logged, or were too many.
@@ -164,6 +178,12 @@ pub struct Summary {
     pub clock_divisor: Option<u32>,
     /// What each strategy has cost.
     pub strategies: Costs,
+    /// The longest time for which a run was stalled.
+    pub longest_stall: Duration,
+    /// The longest wait of a plain run that has lasted until its limit.
+    pub longest_sleep: Duration,
+    /// The variations for which such a run had a call.
+    pub variations: Vec<Variation>,
     longest_run: Duration,
     most_cpu_time: Duration,
 }
@@ -235,7 +255,7 @@ pub fn hunt(options: &HuntOptions<'_>, on_passed: &mut dyn FnMut()) -> Result<(H
         options,
         launchers: Launchers::default(),
         blocked,
-        planner: Planner::default(),
+        planner: Planner::new(options.seed),
         budget: Budget::new(options),
         summary: Summary::default(),
     };
@@ -302,7 +322,10 @@ impl Hunt<'_> {
                     {
                         return Ok(Hunted::Found(Box::new(job.found(Failure::Race)?)));
                     }
-                    Progress::Passed => self.after_run(job),
+                    Progress::Passed => {
+                        self.planner.learn(job, &mut self.summary)?;
+                        self.after_run(job)
+                    }
                     Progress::Analysed(analysis, findings) => self.after_analysis(job, analysis, findings),
                 };
                 if let Some((analysis, time)) = next.filter(|(_, time)| !time.is_zero()) {
@@ -335,7 +358,8 @@ impl Hunt<'_> {
     /// Whether the run had taken far longer than all others when the time was up. Only its timeout can decide then.
     fn may_hang(&self, job: &Job) -> bool {
         let Some((deadline, longest)) = self.budget.deadline().zip(self.summary.longest_run()) else { return false };
-        deadline.saturating_duration_since(job.started) > longest * UNFINISHED_FACTOR + UNFINISHED_MARGIN
+        deadline.saturating_duration_since(job.started)
+            > longest * UNFINISHED_FACTOR + UNFINISHED_MARGIN + job.stall_time()
     }
 
     /// Returns the failed run, unless relive's cost has caused the failure.
@@ -366,15 +390,13 @@ impl Hunt<'_> {
         self.summary.most_cpu_time = self.summary.most_cpu_time.max(cpu_time);
     }
 
-    /// Learns from a run that has passed. Returns its analysis and the time for that, if it gets one.
+    /// Counts a run that has passed. Returns its analysis and the time for that, if it gets one.
     fn after_run(&mut self, job: &Job) -> Option<(Analysis, Duration)> {
-        self.planner.learn(job);
         self.add_cost(job);
         self.budget.add_run(job.elapsed());
         if job.run == 1 {
             self.summary.warnings = job.own_lines().unwrap_or_default();
         }
-        self.summary.longest_run = self.summary.longest_run.max(job.elapsed());
         if job.is_mpi_job() {
             return None;
         }

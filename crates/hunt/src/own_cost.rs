@@ -7,7 +7,7 @@ use super::files::RunFiles;
 use super::job::{Job, RunPlan};
 use super::launchers::Launchers;
 use super::trials::Stop;
-use super::{Failure, Found, HuntOptions, Summary, native};
+use super::{Failure, Found, HuntOptions, Made, Summary, native};
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::Outcome;
 use relive_host::syscalls::cpu_time;
@@ -29,6 +29,8 @@ const COST_MIN: Duration = Duration::from_millis(100);
 /// A smaller slowdown is within what machines differ by.
 const SLOWDOWN_MIN: f64 = 1.5;
 const DIVISOR_MAX: f64 = 32.0;
+/// The least slowdown that is assumed while no run has passed.
+const UNPROVEN_DIVISOR: f64 = 16.0;
 /// Slower clocks make each sleep longer, so this divisor is tried before a greater one.
 const FIRST_DIVISOR: u32 = 4;
 /// The cost is the cause if the seed fails this often as it was, in up to `ROUNDS` trials, and never with slower clocks.
@@ -86,7 +88,7 @@ fn depends_on_time(trace: &Path) -> bool {
 impl Trials<'_> {
     /// `summary` describes the runs that have passed. No error may lose the failure, so each leaves the cause unknown.
     pub(super) fn cause(&mut self, summary: &Summary) -> Cause {
-        if !self.is_suspect(summary) {
+        if !self.is_suspect(summary) || self.needs_its_changes() {
             return Cause::Program;
         }
         let slowdown = match self.slowdown() {
@@ -99,7 +101,9 @@ impl Trials<'_> {
         if self.found.failure == Failure::Timeout {
             return unknown;
         }
-        let divisor = slowdown.min(DIVISOR_MAX);
+        // Code that runs for the first time is far slower than the run as a whole, and no run has met the limit yet.
+        let least = if summary.passed == 0 { UNPROVEN_DIVISOR } else { 0.0 };
+        let divisor = slowdown.clamp(least, DIVISOR_MAX);
         if divisor < SLOWDOWN_MIN * f64::from(self.found.plan.clock_divisor.unwrap_or(1)) {
             return Cause::Program;
         }
@@ -179,6 +183,15 @@ impl Trials<'_> {
     }
 
     fn fails(&mut self, clock_divisor: Option<u32>) -> Result<bool, Stop> {
+        self.fails_with(clock_divisor, &self.found.made)
+    }
+
+    /// Whether the run passes at the same cost without its stalls and variations.
+    fn needs_its_changes(&mut self) -> bool {
+        !self.found.made.is_empty() && matches!(self.fails_with(self.found.plan.clock_divisor, &[]), Ok(false))
+    }
+
+    fn fails_with(&mut self, clock_divisor: Option<u32>, made: &[Made]) -> Result<bool, Stop> {
         self.remove_newer_caches()?;
         let plan = RunPlan {
             run: self.found.run,
@@ -188,6 +201,7 @@ impl Trials<'_> {
             timeout: self.options.timeout,
             script: &[],
             given: None,
+            changes: self.found.plan.steering.is_plain().then(|| made.iter().map(|made| made.change).collect()),
         };
         let mut job = Job::start(self.options, &plan, self.launchers, self.blocked)?;
         let failure = job.finish(self.options, self.launchers, self.blocked, self.deadline)?;

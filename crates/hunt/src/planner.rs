@@ -3,13 +3,10 @@
 use super::files::RunFiles;
 use super::job::{Job, RunPlan};
 use super::knowledge::Knowledge;
+use super::stalls::{Log, Planned, Stalls, is_file_allowed};
 use super::{HuntOptions, Summary};
-use relive_host::program_names::Kind;
 use relive_session::record::{Chaos, Plan, Steering};
-use relive_store::process_tree::{self, Member};
-use relive_trace::recording::Recording;
-use std::collections::BTreeSet;
-use std::path::Path;
+use std::io;
 use std::time::Duration;
 
 /// The first run is plain, and one in this many after it. Those runs use up no seed.
@@ -22,42 +19,73 @@ const CPU_US_PER_SWITCH: u64 = 256;
 const OVERTIME_FACTOR: u32 = 3;
 const OVERTIME_MARGIN: Duration = Duration::from_secs(1);
 const DELAY_MIN: Duration = Duration::from_millis(20);
+/// One run in this many may have stalls or a variation. It uses up no seed either.
+const RUNS_PER_STALLED_RUN: u64 = 3;
+/// Stalls may take half as long as the rest of the hunt, plus this.
+const STALLS_MARGIN: Duration = Duration::from_secs(2);
+/// A visit gets this many tries for each aim, and one more after so many runs.
+const TRIES: u64 = 3;
+const RUNS_PER_FURTHER_TRY: u64 = 128;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Planner {
     pub(super) knowledge: Knowledge,
     runs: u64,
     seeds_used: u64,
     is_mpi_job: bool,
-    tools: Vec<String>,
+    stalls: Stalls,
+    /// How long the runs that have passed were stalled, and how long they took otherwise.
+    time_stalled: Duration,
+    time_running: Duration,
     least_cpu_us: Option<u64>,
     longest_plain_run: Option<Duration>,
 }
 
-/// The runners, compilers and linkers in `trace`, unless it has nothing else: then such a tool is under test.
-fn tools_in(trace: &Path) -> Vec<String> {
-    let Ok(recording) = Recording::open(trace) else { return Vec::new() };
-    let names: BTreeSet<String> = process_tree::members(&recording, trace).iter().map(Member::name).collect();
-    let is_tool = |name: &&String| Kind::Tool.includes(name) || names.contains("go") && Kind::GoTool.includes(name);
-    let tools: Vec<String> = names.iter().filter(is_tool).cloned().collect();
-    if tools.len() < names.len() { tools } else { Vec::new() }
-}
-
 impl Planner {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            knowledge: Knowledge::default(),
+            runs: 0,
+            seeds_used: 0,
+            is_mpi_job: false,
+            stalls: Stalls::new(seed, Log::default()),
+            time_stalled: Duration::ZERO,
+            time_running: Duration::ZERO,
+            least_cpu_us: None,
+            longest_plain_run: None,
+        }
+    }
+
     /// Learns from a run that has passed.
-    pub(super) fn learn(&mut self, job: &Job) {
+    pub(super) fn learn(&mut self, job: &Job, summary: &mut Summary) -> io::Result<()> {
+        let stalled: Duration = job.made()?.iter().filter_map(super::Made::stall).sum();
+        summary.longest_stall = summary.longest_stall.max(stalled);
+        let stalled = stalled * job.plan.clock_divisor.unwrap_or(1);
+        let running = job.elapsed().saturating_sub(stalled);
+        self.time_stalled += stalled;
+        self.time_running += running;
+        summary.longest_run = summary.longest_run.max(running);
         self.knowledge.add_points(&job.chaos.process_points);
         self.least_cpu_us = self.least_cpu_us.into_iter().chain(job.chaos.cpu_us).min();
         self.is_mpi_job = job.is_mpi_job();
         if self.is_mpi_job {
             // A job has no plain strategy, so its first run has used a seed.
             self.seeds_used = self.seeds_used.max(1);
-        } else if job.plan.steering == Steering::Plain {
-            if self.longest_plain_run.is_none() {
-                self.tools = tools_in(&job.files.trace());
-            }
-            self.longest_plain_run = self.longest_plain_run.max(Some(job.elapsed()));
+        } else if job.plan.steering == Steering::Plain || job.plan.steering == Steering::Stalls && stalled.is_zero() {
+            self.longest_plain_run = self.longest_plain_run.max(Some(running));
+            self.stalls.log = Log::new(job.visits()?, &job.files.trace());
+            summary.longest_sleep = self.stalls.log.longest_sleep();
+            summary.variations = self.stalls.log.variations();
         }
+        Ok(())
+    }
+
+    fn next_changes(&mut self, options: &HuntOptions<'_>) -> Option<Planned> {
+        if !self.runs.is_multiple_of(RUNS_PER_STALLED_RUN) || self.time_stalled > self.time_running / 2 + STALLS_MARGIN
+        {
+            return None;
+        }
+        self.stalls.next(options.max_stall, options.variations, TRIES + self.runs / RUNS_PER_FURTHER_TRY)
     }
 
     pub(super) fn next(
@@ -71,12 +99,17 @@ impl Planner {
         let is_first_with_slow_clocks = summary.clock_divisor.is_some() && self.longest_plain_run.is_none();
         let is_plain = self.runs.is_multiple_of(RUNS_PER_PLAIN_RUN) && !self.is_mpi_job || is_first_with_slow_clocks;
         self.runs += 1;
+        let planned = if is_plain { None } else { self.next_changes(options) };
+        let plain_steering = match &planned {
+            Some(planned) => Some(if planned.is_variation { Steering::Variation } else { Steering::Stalls }),
+            None => is_plain.then_some(Steering::Plain),
+        };
         let Chaos { seed, plan, .. } = loop {
             let seed = options.seed.wrapping_add(self.seeds_used);
             let plan =
-                if is_plain { Plan { steering: Steering::Plain, ..Plan::default() } } else { self.steer(seed, delay) };
+                plain_steering.map_or_else(|| self.steer(seed, delay), |steering| Plan { steering, ..Plan::default() });
             // There are few delays, and each is tried only once.
-            let is_exempt = matches!(plan.steering, Steering::Plain | Steering::Delay { .. });
+            let is_exempt = plan.steering.is_plain() || matches!(plan.steering, Steering::Delay { .. });
             let chaos = Chaos { seed, plan, ..Chaos::default() };
             if is_exempt || summary.strategies.admits(&chaos.strategy_name()) {
                 break chaos;
@@ -91,12 +124,18 @@ impl Planner {
                 .map_or(Duration::ZERO, |time| time * OVERTIME_FACTOR * divisor + OVERTIME_MARGIN),
             // Rounding keeps noise from changing what a seed does.
             switches: (self.least_cpu_us.unwrap_or(0) / CPU_US_PER_SWITCH).next_power_of_two(),
-            spared: if self.runs.is_multiple_of(RUNS_PER_RUN_WITH_TOOLS) { Vec::new() } else { self.tools.clone() },
+            spared: if self.runs.is_multiple_of(RUNS_PER_RUN_WITH_TOOLS) {
+                Vec::new()
+            } else {
+                self.stalls.log.tools.clone()
+            },
             clock_divisor: summary.clock_divisor,
+            day_ends_after: planned.as_ref().and_then(|planned| planned.day_ends_after),
             ..plan
         };
         let files = RunFiles(options.scratch.join(self.runs.to_string()));
-        RunPlan { run: self.runs, files, seed, plan, timeout: options.timeout, script: &[], given: None }
+        let changes = planned.map(|planned| planned.changes).or((is_plain && is_file_allowed()).then(Vec::new));
+        RunPlan { run: self.runs, files, seed, plan, timeout: options.timeout, script: &[], given: None, changes }
     }
 
     fn steer(&mut self, seed: u64, delay: Duration) -> Plan {

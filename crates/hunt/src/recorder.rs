@@ -12,8 +12,9 @@ use relive_session::record::{Plan, Steering};
 use relive_store::failure::failed_process;
 use relive_trace::manifest::Manifest;
 use relive_trace::recording::Recording;
+use relive_trace::script::{ThreadRun, source};
+use relive_trace::stalls::{Change, Visit};
 use std::ffi::OsString;
-use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -40,18 +41,37 @@ fn signature(trace: &Path) -> Option<(u32, Signature)> {
     Some((failed.number, Signature(name, failed.outcome, crash.map(|crash| crash.instruction))))
 }
 
+/// The inputs of a trial that are not left to chance.
+#[derive(Clone, Debug)]
+pub(super) struct Inputs {
+    pub(super) given: Option<Given>,
+    /// As in [`Plan::random`].
+    pub(super) at_random: Option<String>,
+}
+
+/// A finished trial without a script.
+#[derive(Debug)]
+pub(super) struct Logged {
+    pub(super) verdict: Verdict,
+    pub(super) visits: Vec<Visit>,
+    pub(super) files: Files,
+}
+
 pub(super) struct Recorder<'a> {
-    options: &'a HuntOptions<'a>,
-    found: &'a Found,
+    pub(super) options: &'a HuntOptions<'a>,
+    pub(super) found: &'a Found,
     signature: Signature,
     /// What is the same in all trials.
     plan: Plan,
-    given: Option<Given>,
+    /// Those of the trials that shrink a schedule.
+    pub(super) inputs: Inputs,
     timeout: Duration,
     /// No trial goes on beyond this time.
-    deadline: Option<Instant>,
+    pub(super) deadline: Option<Instant>,
     launchers: Launchers,
     blocked: BlockedSignals,
+    trials: u64,
+    on_run: &'a mut dyn FnMut(),
     /// The number of the process that failed in the hunt's run.
     pub(super) failed_process: u32,
 }
@@ -62,28 +82,45 @@ impl<'a> Recorder<'a> {
         found: &'a Found,
         summary: &Summary,
         deadline: Option<Instant>,
+        on_run: &'a mut dyn FnMut(),
     ) -> io::Result<Self> {
         let (failed_process, signature) = signature(&found.trace).unwrap_or_default();
-        let random = Manifest::read(&found.trace).ok().and_then(|manifest| Some(manifest.start?.random));
+        let at_random = Manifest::read(&found.trace).ok().and_then(|manifest| Some(manifest.start?.random));
         let nearest = edits::nearest_process(found.thread_runs.as_deref().unwrap_or_default(), failed_process);
-        let seed = RandomState::new().hash_one(0);
+        let given = nearest.map(|process_key| Given::of(&found.inputs, process_key, (0..source::COUNT).collect()));
         let longest_run = summary.longest_run();
         Ok(Self {
             options,
             found,
             signature,
-            plan: Plan { random, longest_run, clock_divisor: found.plan.clock_divisor, ..Plan::default() },
-            given: nearest.map(|process_key| Given::of(&found.inputs, process_key, seed)),
+            plan: Plan { longest_run, clock_divisor: found.plan.clock_divisor, ..Plan::default() },
+            inputs: Inputs { given, at_random },
             timeout: longest_run
                 .map_or(options.timeout, |longest| options.timeout.min(longest * TRIAL_FACTOR + TRIAL_MARGIN)),
             deadline,
             launchers: Launchers::default(),
             blocked: BlockedSignals::new()?,
+            trials: 0,
+            on_run,
             failed_process,
         })
     }
 
-    /// Makes trial number `run`.
+    /// What the process that has failed got from `sources` in the hunt's run.
+    pub(super) fn inputs_from(&self, sources: &[usize]) -> Inputs {
+        let process_key = self.found.process_keys.get(self.failed_process as usize);
+        let given = process_key.map(|&key| Given::of(&self.found.inputs, key, sources.to_vec()));
+        Inputs { given, at_random: self.inputs.at_random.clone() }
+    }
+
+    /// Makes a trial that logs its visits.
+    pub(super) fn log(&mut self, steering: Steering, inputs: &Inputs, changes: &[Change]) -> Result<Logged, Stop> {
+        let (verdict, job) = self.run(Plan { steering, ..self.plan.clone() }, inputs, &[], Some(changes.to_vec()))?;
+        log::debug!("a trial with {steering:?} and {changes:?}: {verdict:?}");
+        Ok(Logged { verdict, visits: job.visits()?, files: Files(Some(job.files.clone())) })
+    }
+
+    /// Makes trial number `run` of those that shrink a schedule.
     pub(super) fn record(&mut self, run: u64, schedule: Schedule<'_>) -> Result<Observed, Stop> {
         let mut accesses = Vec::new();
         let steering = match schedule {
@@ -94,19 +131,37 @@ impl<'a> Recorder<'a> {
             Schedule::Script(_) => Steering::Script,
             Schedule::Random => Steering::OtherSeed(self.options.seed.wrapping_add(run - 1)),
         };
+        let plan = Plan { accesses, steering, ..self.plan.clone() };
+        let (verdict, job) = self.run(plan, &self.inputs.clone(), schedule.script(), None)?;
+        Ok(Observed { verdict, log: job.thread_runs()?, files: Files(Some(job.files.clone())) })
+    }
+
+    fn run(
+        &mut self,
+        plan: Plan,
+        inputs: &Inputs,
+        script: &[ThreadRun],
+        changes: Option<Vec<Change>>,
+    ) -> Result<(Verdict, Job), Stop> {
+        if self.trials == super::RUNS_MAX {
+            return Err(Stop::OutOfTime);
+        }
+        self.trials += 1;
         let plan = RunPlan {
-            run,
-            files: RunFiles(self.options.scratch.join(format!("trial-{run}"))),
+            run: self.trials,
+            files: RunFiles(self.options.scratch.join(format!("trial-{}", self.trials))),
             seed: self.found.chaos.seed,
-            plan: Plan { accesses, steering, ..self.plan.clone() },
-            given: self.given.as_ref(),
+            plan: Plan { random: inputs.at_random.clone(), ..plan },
+            given: inputs.given.as_ref(),
             timeout: self.timeout,
-            script: schedule.script(),
+            script,
+            changes,
         };
         let mut job = Job::start(self.options, &plan, &mut self.launchers, &self.blocked)?;
         let failure = job.finish(self.options, &mut self.launchers, &self.blocked, self.deadline)?;
         let verdict = failure.map_or(Verdict::Passes, |failure| self.judge(failure, &plan.files.trace()));
-        Ok(Observed { verdict, log: job.thread_runs()?, files: Files(Some(plan.files)) })
+        (self.on_run)();
+        Ok((verdict, job))
     }
 
     fn judge(&self, failure: Failure, trace: &Path) -> Verdict {

@@ -1,76 +1,82 @@
 //! The launcher's side of a [script file](relive_trace::script).
 
-use relive_trace::script::{INPUTS_MAX, ScriptFile, THREAD_RUN_WORDS, THREAD_RUNS_MAX, ThreadRun, source};
-use rustix::fs::{MemfdFlags, memfd_create};
-use std::fs::File;
+use super::shared_file::SharedFile;
+use relive_trace::script::{INPUTS_MAX, NOT_GIVEN, PROCESSES_MAX, ScriptFile, THREAD_RUNS_MAX, ThreadRun, source};
 use std::io;
 use std::mem::offset_of;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::FileExt;
 
-/// The file of one run. It is in memory, because a store to a hole on a full disk would kill the program.
+/// The file of one run.
 #[derive(Debug)]
-pub(super) struct Script(File);
+pub(super) struct Script(pub(super) SharedFile);
 
-/// The times and random words that one process gets in each trial.
-#[derive(Debug)]
+/// A time or a random word that a process has read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reading {
+    pub(super) source: usize,
+    pub(super) value: u64,
+}
+
+/// The times and random words that one process gets in a trial.
+#[derive(Clone, Debug)]
 pub(super) struct Given {
-    /// The words of the file from [`ScriptFile::given_to`] on.
-    bytes: Vec<u8>,
+    process_key: u64,
+    seed: u64,
+    /// The other sources keep their real values.
+    sources: Vec<usize>,
+    pub(super) readings: Vec<Reading>,
 }
 
 impl Given {
-    /// Takes from `inputs` those of the process with this key.
-    pub(super) fn of(inputs: &[[u64; 2]], process_key: u64, seed: u64) -> Self {
-        let mut head = vec![process_key, seed];
+    /// Takes from `inputs` what the process with this key has read from `sources`.
+    pub(super) fn of(inputs: &[[u64; 2]], process_key: u64, sources: Vec<usize>) -> Self {
+        let reading = |&[tag, value]: &[u64; 2]| {
+            let source = sources.iter().copied().find(|&source| source::tag(process_key, source) == tag)?;
+            Some(Reading { source, value })
+        };
+        Self { process_key, seed: fastrand::u64(..), readings: inputs.iter().filter_map(reading).collect(), sources }
+    }
+
+    /// The words of the file from [`ScriptFile::given_to`] on.
+    fn words(&self) -> Vec<u64> {
+        let mut head = vec![self.process_key, self.seed];
         let mut values = Vec::new();
-        for tag in (0..source::COUNT).map(|source| source::tag(process_key, source)) {
+        for source in 0..source::COUNT {
             head.push(values.len() as u64);
-            values.extend(inputs.iter().filter(|[own, _]| *own == tag).map(|[_, value]| value));
-            head.push(values.len() as u64);
+            values.extend(self.readings.iter().filter(|reading| reading.source == source).map(|reading| reading.value));
+            head.push(if self.sources.contains(&source) { values.len() as u64 } else { NOT_GIVEN });
         }
         assert_eq!(8 * head.len(), offset_of!(ScriptFile, given) - offset_of!(ScriptFile, given_to));
-        Self { bytes: head.into_iter().chain(values).flat_map(u64::to_le_bytes).collect() }
+        [head, values].concat()
     }
 }
 
 impl Script {
     pub(super) fn new(thread_runs: &[ThreadRun], given: Option<&Given>) -> io::Result<Self> {
-        let file = File::from(memfd_create("relive-script", MemfdFlags::CLOEXEC)?);
-        file.set_len(size_of::<ScriptFile>() as u64)?;
-        let bytes: Vec<u8> = thread_runs.iter().flat_map(ThreadRun::encode).flat_map(u64::to_le_bytes).collect();
-        file.write_all_at(&bytes, offset_of!(ScriptFile, script) as u64)?;
-        file.write_all_at(&thread_runs.len().to_le_bytes(), offset_of!(ScriptFile, script_length) as u64)?;
-        if let Some(given) = given {
-            file.write_all_at(&given.bytes, offset_of!(ScriptFile, given_to) as u64)?;
-        }
+        let file = SharedFile::new("relive-script", size_of::<ScriptFile>())?;
+        file.write(offset_of!(ScriptFile, script), thread_runs.iter().flat_map(ThreadRun::encode))?;
+        file.write(offset_of!(ScriptFile, script_length), [thread_runs.len() as u64])?;
+        file.write(offset_of!(ScriptFile, given_to), given.into_iter().flat_map(Given::words))?;
         Ok(Self(file))
     }
 
     /// The first of the times and random words that the run has read.
     pub(super) fn inputs(&self) -> io::Result<Vec<[u64; 2]>> {
-        let mut count = [0; 8];
-        self.0.read_exact_at(&mut count, offset_of!(ScriptFile, input_count) as u64)?;
-        let mut inputs = vec![[[0; 8]; 2]; usize::from_le_bytes(count).min(INPUTS_MAX)];
-        self.0.read_exact_at(inputs.as_flattened_mut().as_flattened_mut(), offset_of!(ScriptFile, inputs) as u64)?;
-        Ok(inputs.into_iter().map(|words| words.map(u64::from_le_bytes)).collect())
+        let count = self.0.count(offset_of!(ScriptFile, input_count))?;
+        self.0.read(offset_of!(ScriptFile, inputs), count.min(INPUTS_MAX))
     }
 
-    /// The path under which `relive record` opens the file.
-    pub(super) fn path(&self) -> String {
-        format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())
+    /// The key of each process, by its index.
+    pub(super) fn process_keys(&self) -> io::Result<Vec<u64>> {
+        Ok(self.0.read::<1>(offset_of!(ScriptFile, process_keys), PROCESSES_MAX)?.into_flattened())
     }
 
     /// The thread runs that the run has had. `None` if they were too many.
     pub(super) fn logged(&self) -> io::Result<Option<Vec<ThreadRun>>> {
-        let mut length = [0; 8];
-        self.0.read_exact_at(&mut length, offset_of!(ScriptFile, log_length) as u64)?;
-        let length = usize::from_le_bytes(length);
+        let length = self.0.count(offset_of!(ScriptFile, log_length))?;
         if length > THREAD_RUNS_MAX {
             return Ok(None);
         }
-        let mut thread_runs = vec![[[0; 8]; THREAD_RUN_WORDS]; length];
-        self.0.read_exact_at(thread_runs.as_flattened_mut().as_flattened_mut(), offset_of!(ScriptFile, log) as u64)?;
-        Ok(Some(thread_runs.into_iter().map(|words| ThreadRun::decode(words.map(u64::from_le_bytes))).collect()))
+        let logged = self.0.read(offset_of!(ScriptFile, log), length)?.into_iter().map(ThreadRun::decode);
+        Ok(Some(logged.filter(|thread_run| thread_run.thread_key != 0).collect()))
     }
 }

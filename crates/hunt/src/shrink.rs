@@ -3,12 +3,12 @@
 //! A replay cannot try another schedule, so each trial is a new recording that follows a script. The next script is always
 //! made from the thread runs that a trial really had. `docs/internals/shrinking.md` has the steps.
 
+use super::Decided;
 use super::differences;
 use super::edits::{self, continued, postponed, preemptions};
 use super::recorder::Recorder;
-use super::trials::{Schedule, Stop, Trial, Trials, Verdict};
+use super::trials::{Observed, Schedule, Stop, Trial, Trials, Verdict};
 use super::windows;
-use super::{Found, HuntError, HuntOptions, Summary};
 use relive_trace::recording::Recording;
 use relive_trace::script::ThreadRun;
 use std::path::Path;
@@ -16,8 +16,8 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Instant;
 
-/// The most recordings that shrinking makes.
-pub const RUNS_MAX: u64 = 300;
+/// The most recordings that an explanation makes.
+pub const RUNS_MAX: u64 = 500;
 /// No edit is tried after this many, so that the later steps have enough.
 const EDITING_RUNS_MAX: u64 = 200;
 /// The same for a run with buffered stores, whose windows are shrunk next.
@@ -45,19 +45,11 @@ pub struct Pair {
     pub is_minimal: bool,
     /// The passing run has the same preemptions, but no buffered stores.
     pub needs_buffering: bool,
+    /// The passing schedule fails with other random bytes.
+    pub depends_on_random: bool,
 }
 
 impl Pair {
-    /// The failing and the passing trace.
-    pub fn traces(&self) -> [PathBuf; 2] {
-        [&self.failing, &self.passing].map(|trial| trial.files.paths().trace())
-    }
-
-    /// The output of the failing run, as in [`Found::output`].
-    pub fn output(&self) -> [PathBuf; 2] {
-        self.failing.files.paths().output()
-    }
-
     /// The process and the ticket of each thread run of the failing run that ends with buffered stores.
     #[must_use]
     pub fn buffering_runs(&self) -> Vec<(u32, u64)> {
@@ -70,11 +62,13 @@ impl Pair {
     }
 }
 
-/// The result of [`shrink`].
+/// The result of [`explain`](super::explain).
 #[derive(Debug)]
 pub enum Shrunk {
     /// The failure depends on the schedule.
     Pair(Pair),
+    /// A stall, a variation or an input decides.
+    Decided(Box<Decided>),
     /// No trial passed.
     AlwaysFails,
     /// The same schedule gave different results. These inputs differed, as far as relive can see.
@@ -87,34 +81,50 @@ pub enum Shrunk {
     Interrupted(i32),
 }
 
-/// Shrinks the schedule of `found`, which a hunt with these `options` has logged. `on_run` is called after each recording.
-///
-/// # Errors
-/// [`HuntError`] if a run could not be made.
-pub fn shrink(
-    options: &HuntOptions<'_>,
-    found: &Found,
-    summary: &Summary,
-    deadline: Option<Instant>,
-    on_run: &mut dyn FnMut(),
-) -> Result<Shrunk, HuntError> {
+impl Shrunk {
+    /// The failing and the passing trace, if there are two; and the output of the first, as in [`super::Found::output`].
+    pub fn runs(&self) -> Option<([PathBuf; 2], [PathBuf; 2])> {
+        let files = match self {
+            Self::Pair(pair) => [&pair.failing.files, &pair.passing.files],
+            Self::Decided(decided) => [&decided.failing, &decided.passing],
+            _ => return None,
+        };
+        Some((files.map(|files| files.paths().trace()), files[0].paths().output()))
+    }
+}
+
+/// Shrinks the schedule of the failed run. With `can_pass`, another run of the hunt has passed.
+pub(super) fn shrink(recorder: &mut Recorder<'_>, can_pass: bool) -> Result<Shrunk, Stop> {
+    let found = recorder.found;
     let Some(log) = &found.thread_runs else { return Ok(Shrunk::TooLong) };
-    let mut recorder = Recorder::new(options, found, summary, deadline)?;
-    let failed_process = recorder.failed_process;
-    let mut oracle = |run, schedule: Schedule<'_>| recorder.record(run, schedule).inspect(|_| on_run());
+    shrink_log(recorder, log, &found.trace, can_pass)
+}
+
+/// Looks for the same failure under the other strategies, and shrinks that. A script repeats only the stalls at points.
+pub(super) fn shrink_another(recorder: &mut Recorder<'_>) -> Result<Option<Pair>, Stop> {
+    for run in 1..=RANDOM_RUNS_AFTER_A_PASS {
+        if let Observed { verdict: Verdict::Fails, log: Some(log), files } = recorder.record(run, Schedule::Random)? {
+            let shrunk = shrink_log(recorder, &log, &files.paths().trace(), true)?;
+            return Ok(if let Shrunk::Pair(pair) = shrunk { Some(pair) } else { None });
+        }
+    }
+    Ok(None)
+}
+
+fn shrink_log(recorder: &mut Recorder<'_>, log: &[ThreadRun], trace: &Path, can_pass: bool) -> Result<Shrunk, Stop> {
+    let Recorder { deadline, failed_process, .. } = *recorder;
+    let mut oracle = |run, schedule: Schedule<'_>| recorder.record(run, schedule);
     let mut trials = Trials::new(&mut oracle, failed_process);
     // The rest of the time is for the passing run and the confirmations.
     let now = Instant::now();
     trials.edits_until = deadline.map(|deadline| now + deadline.saturating_duration_since(now) * 2 / 3);
-    trials.can_pass = summary.passed > 0;
+    trials.can_pass = can_pass;
     match search(&mut trials, log) {
         Ok(Shrunk::DoesNotRepeat(_)) => {
-            Ok(Shrunk::DoesNotRepeat(inputs_behind(&trials, &found.trace, log).unwrap_or_default()))
+            Ok(Shrunk::DoesNotRepeat(inputs_behind(&trials, trace, log).unwrap_or_default()))
         }
-        Ok(shrunk) => Ok(shrunk),
         Err(Stop::OutOfTime) => Ok(unconfirmed(&trials, log).map_or(Shrunk::OutOfTime, Shrunk::Pair)),
-        Err(Stop::Interrupted(signal)) => Ok(Shrunk::Interrupted(signal)),
-        Err(Stop::Error(error)) => Err(error),
+        other => other,
     }
 }
 
@@ -137,7 +147,15 @@ fn unconfirmed(trials: &Trials<'_>, log: &[ThreadRun]) -> Option<Pair> {
     let (failing, passing) = trials.best_failing.clone().zip(trials.last_passing.clone())?;
     let last_common = edits::last_common(&failing.thread_runs, &passing.thread_runs)?;
     let preemptions_before = preemptions(edits::by_domain(log).get(&trials.domain)?).len();
-    Some(Pair { failing, passing, last_common, preemptions_before, is_minimal: false, needs_buffering: false })
+    Some(Pair {
+        failing,
+        passing,
+        last_common,
+        preemptions_before,
+        is_minimal: false,
+        needs_buffering: false,
+        depends_on_random: false,
+    })
 }
 
 /// Whether there are runs and time left for another edit.
@@ -197,7 +215,15 @@ fn search(trials: &mut Trials<'_>, log: &[ThreadRun]) -> Result<Shrunk, Stop> {
     if surprises > 1 {
         return Ok(Shrunk::DoesNotRepeat(Vec::new()));
     }
-    Ok(Shrunk::Pair(Pair { failing, passing, last_common, preemptions_before, is_minimal, needs_buffering }))
+    Ok(Shrunk::Pair(Pair {
+        failing,
+        passing,
+        last_common,
+        preemptions_before,
+        is_minimal,
+        needs_buffering,
+        depends_on_random: false,
+    }))
 }
 
 /// Finds the scheduler whose thread runs alone bring the failure about, and makes it the one under study.

@@ -12,6 +12,7 @@ mod memory;
 mod probe;
 pub(crate) mod schedule_log;
 mod startup;
+mod strategies;
 mod waiting;
 
 pub use chaos::{Chaos, Plan, Steering, job_seed_with_buffering, random_seed};

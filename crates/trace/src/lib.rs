@@ -67,6 +67,7 @@ pub mod scan_cache;
 pub mod schedule;
 pub mod script;
 pub mod snapshot;
+pub mod stalls;
 #[cfg(feature = "std")]
 pub mod stream;
 #[cfg(feature = "std")]

@@ -13,6 +13,11 @@ pub const INPUTS_MAX: usize = 1 << 20;
 /// The number of words in a [`ThreadRun`].
 pub const THREAD_RUN_WORDS: usize = 19;
 
+/// The number of processes whose keys are logged.
+pub const PROCESSES_MAX: usize = 4096;
+/// As the end of a source's given values: the process gets the real ones.
+pub const NOT_GIVEN: u64 = u64::MAX;
+
 /// The layout of the file.
 #[derive(Debug)]
 #[repr(C)]
@@ -23,9 +28,11 @@ pub struct ScriptFile {
     pub log_length: AtomicU64,
     /// For each member of the run queue: the monotonic time until which the other threads wait for it to wake up.
     pub awaited_until_ns: [AtomicU64; MEMBERS],
+    /// The key of each process, by its index.
+    pub process_keys: [AtomicU64; PROCESSES_MAX],
     /// The runs to follow.
     pub script: [[AtomicU64; THREAD_RUN_WORDS]; THREAD_RUNS_MAX],
-    /// The runs of the recording, in the order in which they began.
+    /// The runs of the recording, in the order in which they began. One without a thread key does not count.
     pub log: [[AtomicU64; THREAD_RUN_WORDS]; THREAD_RUNS_MAX],
     /// The number of values that the recording has read from a [`source`]. It may exceed [`INPUTS_MAX`].
     pub input_count: AtomicU64,
@@ -51,6 +58,8 @@ pub mod source {
     pub const CPU_CLOCKS: [usize; 2] = [2, 3];
     /// `CLOCK_REALTIME_COARSE`, which `time` reads too.
     pub const REALTIME_COARSE: usize = 5;
+    /// The clocks that show the time of day.
+    pub const WALL_CLOCKS: [usize; 2] = [REALTIME, REALTIME_COARSE];
     /// The clocks that only move at a tick of the kernel.
     pub const COARSE_CLOCKS: [usize; 2] = [REALTIME_COARSE, 6];
     /// The number of clocks.

@@ -10,6 +10,7 @@ const PYTHON_SOURCE: [&str; 2] = ["crates/gdb/src/server/hide_runtime.py", "edit
 /// The Python files and folders that ruff checks. Add each new one.
 const PYTHON_FILES: &[&str] = &[
     "guests/hunt/test_sleep.py",
+    "guests/hunt/timing",
     "guests/debugger",
     "guests/hangs",
     "guests/languages",

@@ -63,6 +63,24 @@ impl Timeline<'_> {
         }
     }
 
+    /// Runs until the process begins the system call `number` for the `count`-th time from now.
+    pub(crate) fn run_to_call(&mut self, number: u64, count: u64, interrupt: Interrupt<'_>) -> Result<(), EngineError> {
+        let mut traps = Traps::NONE;
+        *traps.syscalls.get_mut(number as usize / 64).ok_or(EngineError::Unrepeatable)? = 1 << (number % 64);
+        let mut begun = 0;
+        while begun < count {
+            match self.run_past_libraries(&Request { traps: &traps, ..Request::FREE }, interrupt)? {
+                Arrival::At(Stop { reason: Reason::Syscall, .. }) => {}
+                Arrival::At(Stop { reason: Reason::Interrupt, .. }) => return Err(EngineError::Interrupted),
+                _ => return Err(EngineError::Unrepeatable),
+            }
+            let shared = self.shared()?;
+            let [.., has_returned, _] = &shared.control().gdb.syscall;
+            begun += u64::from(has_returned.load(Relaxed) == 0);
+        }
+        Ok(())
+    }
+
     fn run_past_libraries(&mut self, request: &Request<'_>, interrupt: Interrupt<'_>) -> Result<Arrival, EngineError> {
         let mut request = *request;
         while let Arrival::At(Stop { reason: Reason::Library, .. }) = self.run(&request, interrupt)? {

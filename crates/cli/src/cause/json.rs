@@ -78,7 +78,7 @@ fn failure(failure: Failure, at: &Site) -> Value {
     all
 }
 
-fn site(site: &Site) -> Value {
+pub(crate) fn site(site: &Site) -> Value {
     json!({
         "rank": site.rank,
         "thread": site.thread,

@@ -1,5 +1,6 @@
 //! `relive hunt`: records a program under adversarial schedules until it fails, and keeps the trace of that run.
 
+mod decided;
 mod explanation;
 mod fences;
 mod limit;
@@ -24,7 +25,7 @@ use relive_host::private_folder;
 use relive_host::procfs::remove_stale_folders;
 use relive_host::program::Program;
 use relive_hunt::Found;
-use relive_hunt::{Failure, HuntError, HuntOptions, Hunted, RUNS_MAX, Summary, TestPrograms, hunt, shrink};
+use relive_hunt::{Failure, HuntError, HuntOptions, Hunted, RUNS_MAX, Summary, TestPrograms, Variation, explain, hunt};
 use relive_session::mpi::Launcher;
 use relive_session::record::random_seed;
 use relive_store::Store;
@@ -40,6 +41,9 @@ use std::time::{Duration, Instant};
 const FOUND: u8 = 66;
 const DEFAULT_RUNS: u64 = 1000;
 const DEFAULT_TIMEOUT: &str = "60s";
+const DEFAULT_MAX_STALL: &str = "500ms";
+const VARIATIONS: [(&str, Variation); 3] =
+    [("reads", Variation::Reads), ("folders", Variation::Folders), ("clock", Variation::Clock)];
 /// The prefix of the folder that holds the runs. The process id follows.
 const SCRATCH_PREFIX: &str = ".hunt.";
 
@@ -63,6 +67,12 @@ pub(crate) struct HuntArgs {
     /// Count a run as failed if it takes longer than this, unless only its strategy has slowed it
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, default_value = DEFAULT_TIMEOUT)]
     timeout: Duration,
+    /// Stall the threads and processes of a run for at most this long in all, to outlast sleeps and time limits; 0 for no stalls
+    #[arg(long, value_name = "TIME", value_parser = max_stall, default_value = DEFAULT_MAX_STALL)]
+    max_stall: Duration,
+    /// Also give some runs short reads on stream sockets, another order of folder entries, or the end of a day
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = ["reads", "folders", "clock", "all"])]
+    vary: Vec<String>,
     /// The first seed; later runs get the next numbers [default: random]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
@@ -75,9 +85,9 @@ pub(crate) struct HuntArgs {
     /// Hunt even if a test runner says that it ran no test
     #[arg(long)]
     allow_no_tests: bool,
-    /// Explain the failure: shrink its schedule, compare it with a passing one, and follow the bad value backwards
+    /// Explain the failure: find the preemption, stall or input that decides it, and follow the bad value backwards
     ///
-    /// This runs the program up to 300 more times. The passing run's trace is the folder `passing` in the failing one's.
+    /// This runs the program up to 500 more times. The passing run's trace is the folder `passing` in the failing one's.
     #[arg(long)]
     why: bool,
     /// Count a run with a data race as failed, and steer runs towards races that the order of locks has hidden
@@ -117,7 +127,20 @@ pub(crate) struct HuntArgs {
     program: Vec<OsString>,
 }
 
+fn max_stall(text: &str) -> Result<Duration> {
+    let time = if text == "0" { Duration::ZERO } else { humantime::parse_duration(text)? };
+    if time > Duration::from_hours(1) {
+        bail!("the most is one hour");
+    }
+    Ok(time)
+}
+
 impl HuntArgs {
+    fn variations(&self) -> Vec<Variation> {
+        let is_wanted = |name: &str| self.vary.iter().any(|word| word == name || word == "all");
+        VARIATIONS.into_iter().filter(|(name, _)| is_wanted(name)).map(|(_, variation)| variation).collect()
+    }
+
     fn detector_settings(&self) -> Settings<'_> {
         Settings {
             suppressions: &self.suppressions,
@@ -144,6 +167,9 @@ pub(super) fn run(options: &HuntArgs) -> Result<u8> {
     }
     if (options.races || options.spurious_wakeups) && Launcher::of(&program)?.is_some() {
         bail!("hunt in an MPI job: --races and --spurious-wakeups need the serial level; leave them out");
+    }
+    if !options.vary.is_empty() && Launcher::of(&program)?.is_some() {
+        bail!("hunt in an MPI job: --vary needs the serial level; leave it out");
     }
     let is_unseen = program.lacks_glibc().is_some() || program.obstacle_to_environment(false).is_some();
     if options.races && (is_unseen || options.level.as_deref() == Some("syscall")) {
@@ -187,6 +213,8 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
         runs: runs.unwrap_or(u64::MAX),
         time: options.time,
         timeout: options.timeout,
+        max_stall: options.max_stall,
+        variations: &options.variations(),
         seed: options.seed.unwrap_or_else(random_seed),
         jobs: options.jobs,
         check: options.check.as_deref(),
@@ -252,6 +280,7 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
             "analysed": summary.analysed, "races": summary.races, "unconfirmed": summary.candidates,
             "undecided": summary.undecided, "to_decide": summary.to_decide,
             "dropped": summary.dropped(), "clock_divisor": summary.clock_divisor, "strategies": summary.strategies,
+            "longest_stall": summary.longest_stall.as_secs_f64(),
         }))?;
     }
     if failure.is_null() {
@@ -271,10 +300,10 @@ fn shrink_with_bar(
     deadline: Option<Instant>,
     quiet: bool,
 ) -> Option<Attempt> {
-    let style = ProgressStyle::with_template("shrinking the schedule {wide_bar} {pos} of at most {len} runs");
+    let style = ProgressStyle::with_template("looking for the cause {wide_bar} {pos} of at most {len} runs");
     let bar = bar(Some(RUNS_MAX), quiet).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
     let mut runs = 0;
-    let shrunk = shrink(settings, found, summary, deadline, &mut || {
+    let shrunk = explain(settings, found, summary, deadline, &mut || {
         runs += 1;
         bar.inc(1);
     });

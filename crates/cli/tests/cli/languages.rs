@@ -3,7 +3,7 @@
 use relive_testing::needs;
 use relive_testing::site::{Site, line_of};
 
-const GO_BUILD: &str = concat!("GOCACHE='", env!("CARGO_TARGET_TMPDIR"), "/go-cache' go build");
+pub(crate) const GO_BUILD: &str = concat!("GOCACHE='", env!("CARGO_TARGET_TMPDIR"), "/go-cache' go build");
 /// A hang that is not seen at once would outlast the test.
 const HUNT: &str = "relive hunt --timeout 1h -o T";
 

@@ -33,6 +33,7 @@ pub(crate) mod restoring;
 mod sampling;
 mod script;
 pub(crate) mod slow_clocks;
+pub(crate) mod stalls;
 mod starting;
 mod stopping;
 mod store_buffer;

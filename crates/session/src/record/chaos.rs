@@ -1,6 +1,7 @@
 //! `--chaos`: the launcher's side of an adversarial schedule. It turns a seed into a strategy.
 
 use super::hangs::Ending;
+use super::strategies::Strategy;
 use relive_sys::linux::clock;
 use relive_trace::control::Control;
 use relive_trace::control::rank::chaos::{DELAYS, MATCHES, UNBUFFERED};
@@ -13,20 +14,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// The strategies that successive seeds select, each with its number of changes. For priorities that number is the
-/// depth of PCT minus one. A bug of depth 1 needs no strategy of its own, because a deeper run finds it too.
-const STRATEGIES: [(u32, u32); 8] = [
-    (strategy::UNIFORM, 0),
-    (strategy::PRIORITIES, 1),
-    (strategy::ACCESSES, 0),
-    (strategy::STARVATION, 1),
-    (strategy::PRIORITIES, 2),
-    (strategy::FEW_OBJECTS, 0),
-    (strategy::STARVATION, 3),
-    (strategy::HOLD_BACK, 0),
-];
+const DAY: Duration = Duration::from_hours(24);
 
-/// The same for an MPI job, with their names.
+/// The strategies that successive seeds select for an MPI job, with their names.
 const JOB_STRATEGIES: [(u32, &str); 4] = [
     (DELAYS, "delays"),
     (MATCHES, "other matches"),
@@ -73,6 +63,12 @@ pub struct Plan {
     pub steering: Steering,
     /// The path of a [script file](relive_trace::script), in which the run logs its turns.
     pub script: Option<String>,
+    /// The path of a [file of stalls](relive_trace::stalls).
+    pub stalls: Option<String>,
+    /// The most that those stalls add up to.
+    pub stall_time: Duration,
+    /// The program's wall clock is set ahead, so that a day of UTC ends after this time.
+    pub day_ends_after: Option<Duration>,
     /// The folder that has, under the number of each rank, the [choices](relive_trace::control::rank::choices) for it.
     pub choices: Option<OsString>,
 }
@@ -85,6 +81,10 @@ pub enum Steering {
     Seed,
     /// The threads take turns, as in an ordinary serial recording.
     Plain,
+    /// The same, apart from the stalls in [`Plan::stalls`].
+    Stalls,
+    /// The same, apart from what `hunt --vary` changes.
+    Variation,
     /// Another seed.
     OtherSeed(u64),
     /// The script.
@@ -98,6 +98,13 @@ pub enum Steering {
         /// For how long it sleeps.
         time: Duration,
     },
+}
+
+impl Steering {
+    /// Whether the threads take turns.
+    pub fn is_plain(self) -> bool {
+        matches!(self, Self::Plain | Self::Stalls | Self::Variation)
+    }
 }
 
 /// The seed with this `number` after `first` among those that leave a job's sends buffered.
@@ -117,25 +124,19 @@ impl Chaos {
         if let Steering::OtherSeed(seed) = self.plan.steering { seed } else { self.seed }
     }
 
-    fn strategy(&self) -> (u32, u32) {
-        let seed = self.schedule_seed();
-        match (self.plan.steering, STRATEGIES[(seed % STRATEGIES.len() as u64) as usize]) {
-            (Steering::Plain, _) => (strategy::PLAIN, 0),
-            (Steering::Script, _) => (strategy::SCRIPT, 0),
-            (Steering::Delay { passing, .. }, _) => (strategy::DELAYED_ACCESS, passing),
-            (Steering::RaceOrder, _) => (strategy::RACE_ORDER, 0),
-            // It switches at random too, so it finds most of what the runs that it replaces would find.
-            (_, (strategy::UNIFORM, _)) if !seed.is_multiple_of(32) => {
-                (strategy::DELAYED_STORES, (seed % 32 != 16).into())
+    fn strategy(&self) -> Strategy {
+        let (name, code, changes) = match self.plan.steering {
+            Steering::Seed | Steering::OtherSeed(_) => {
+                return Strategy::of_seed(self.schedule_seed(), !self.plan.accesses.is_empty());
             }
-            // Without known races the strategy has only libc's unlocked state, so it needs fewer runs.
-            (_, (strategy::ACCESSES, _)) if self.plan.accesses.is_empty() && seed % 32 != 2 => {
-                (strategy::FEW_OBJECTS, 0)
-            }
-            // These runs sleep longest, so they are few.
-            (_, (strategy::STARVATION, _)) if seed % 16 == 14 => (strategy::SLOW_THREADS, 1),
-            (_, chosen) => chosen,
-        }
+            Steering::Plain => ("plain", strategy::PLAIN, 0),
+            Steering::Stalls => ("stalls", strategy::PLAIN, 0),
+            Steering::Variation => ("variation", strategy::PLAIN, 0),
+            Steering::Script => ("script", strategy::SCRIPT, 0),
+            Steering::Delay { passing, .. } => ("delayed access", strategy::DELAYED_ACCESS, passing),
+            Steering::RaceOrder => ("order of races", strategy::RACE_ORDER, 0),
+        };
+        Strategy { name, code, changes }
     }
 
     /// The period is prime to the number of strategies, so each of those meets each option.
@@ -155,26 +156,28 @@ impl Chaos {
         if is_rank {
             return control.rank.chaos.store(self.job_strategy().0, Relaxed);
         }
-        let (strategy, changes) = self.strategy();
-        shared.strategy.store(strategy, Relaxed);
+        let Strategy { code, changes, .. } = self.strategy();
+        shared.strategy.store(code, Relaxed);
         shared.options.store(self.options(), Relaxed);
         shared.options_seed.store(self.seed, Relaxed);
         if let Steering::Delay { time, .. } = self.plan.steering {
             shared.delay_us.store(time.as_micros() as u64, Relaxed);
         }
-        let path = self.plan.script.as_deref().filter(|path| path.len() < shared.script_path.len()).unwrap_or_default();
-        for (slot, byte) in shared.script_path.iter().zip(path.bytes()) {
-            slot.store(byte, Relaxed);
+        for (room, path) in [(&shared.script_path, &self.plan.script), (&shared.stalls_path, &self.plan.stalls)] {
+            let path = path.as_deref().filter(|path| path.len() < room.len()).unwrap_or_default();
+            room.iter().zip(path.bytes()).for_each(|(slot, byte)| slot.store(byte, Relaxed));
         }
         shared.switches.store(self.plan.switches, Relaxed);
         for (word, name) in shared.spared.iter().zip(&self.plan.spared) {
             word.store(program_key(name.as_bytes()), Relaxed);
         }
-        if let Some(divisor) = self.plan.clock_divisor {
-            shared.clock_divisor.store(divisor, Relaxed);
-            for id in (0..source::CLOCKS).filter(|id| !source::CPU_CLOCKS.contains(id)) {
-                shared.clock_origins[id].store(clock::now(id), Relaxed);
-            }
+        shared.clock_divisor.store(self.plan.clock_divisor.unwrap_or(1), Relaxed);
+        for id in (0..source::CLOCKS).filter(|id| !source::CPU_CLOCKS.contains(id)) {
+            shared.clock_origins[id].store(clock::now(id), Relaxed);
+        }
+        if let Some(left) = self.plan.day_ends_after {
+            let end_ns = clock::now(source::REALTIME) + left.as_nanos() as u64;
+            shared.wall_clock_offset_ns.store(end_ns.next_multiple_of(DAY.as_nanos() as u64) - end_ns, Relaxed);
         }
         shared.changes.store(changes, Relaxed);
         for &(slot, points) in &self.plan.expected_points {
@@ -195,25 +198,15 @@ impl Chaos {
 
     /// The name of the strategy, unless the program is an MPI job.
     pub fn strategy_name(&self) -> String {
-        match self.strategy() {
-            (strategy::PLAIN, _) => "plain".to_owned(),
-            (strategy::UNIFORM, _) => "uniform".to_owned(),
-            (strategy::STARVATION, _) => "starvation".to_owned(),
-            (strategy::SLOW_THREADS, _) => "slow threads".to_owned(),
-            (strategy::ACCESSES, _) => "racing accesses".to_owned(),
-            (strategy::HOLD_BACK, _) => "holding back".to_owned(),
-            (strategy::DELAYED_ACCESS, _) => "delayed access".to_owned(),
-            (strategy::SCRIPT, _) => "script".to_owned(),
-            (strategy::DELAYED_STORES, _) => "delayed stores".to_owned(),
-            (strategy::RACE_ORDER, _) => "order of races".to_owned(),
-            (strategy::FEW_OBJECTS, _) => "few objects".to_owned(),
-            (_, changes) => format!("PCT depth {}", changes + 1),
-        }
+        self.strategy().name.to_owned()
     }
 
     /// Whether the strategy lets threads sleep that could run.
     pub(super) fn delays_threads(&self) -> bool {
-        matches!(self.strategy().0, strategy::STARVATION | strategy::SLOW_THREADS | strategy::DELAYED_ACCESS)
+        matches!(
+            self.strategy().code,
+            strategy::WOKEN_FIRST | strategy::STARVATION | strategy::SLOW_THREADS | strategy::DELAYED_ACCESS
+        )
     }
 
     /// Describes the finished run for the manifest.

@@ -59,7 +59,8 @@ pub(super) fn survivors(shared: &ControlBlock) -> BTreeSet<u32> {
 pub(super) fn close(shared: &ControlBlock, folder: &Path, cut: &mut Cut) -> Vec<CutOff> {
     let deadline = Instant::now() + EXIT_GRACE_PERIOD;
     let mut left = survivors(shared);
-    while !left.is_empty() && Instant::now() < deadline {
+    let has_stalled = || super::hangs::has_stalled_within(&shared.control().scheduler, EXIT_GRACE_PERIOD);
+    while !left.is_empty() && (Instant::now() < deadline || has_stalled()) {
         thread::sleep(POLL_INTERVAL);
         left = survivors(shared);
     }

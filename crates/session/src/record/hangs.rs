@@ -5,6 +5,7 @@ use super::probe::Probe;
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::sampler::Sampler;
 use relive_host::{procfs, syscalls};
+use relive_sys::linux::clock;
 use relive_trace::control::scheduler::{Scheduler, member};
 use relive_trace::manifest::{Hang, Manifest};
 use std::path::Path;
@@ -47,11 +48,19 @@ pub(super) struct HangWatch {
     ending: Ending,
 }
 
+/// Whether a stall of the run goes on, or has ended less than `time` ago.
+pub(super) fn has_stalled_within(scheduler: &Scheduler, time: Duration) -> bool {
+    let end_ns = scheduler.chaos.stalled_until_ns.load(Relaxed);
+    end_ns != 0 && Duration::from_nanos(clock::monotonic_ns().saturating_sub(end_ns)) < time
+}
+
 impl HangWatch {
     pub(super) fn start(chaos: &Chaos, folder: &Path, manifest: &Manifest) -> Self {
         let now = Instant::now();
-        let due = chaos.plan.longest_run.map_or(FIRST_PROBE, |longest| longest * 2);
-        let timeout = chaos.timeout.map(|timeout| timeout.saturating_mul(chaos.plan.clock_divisor.unwrap_or(1)));
+        let due = chaos.plan.longest_run.map_or(FIRST_PROBE, |longest| longest * 2) + chaos.plan.stall_time;
+        let timeout = chaos.timeout.map(|timeout| {
+            timeout.saturating_add(chaos.plan.stall_time).saturating_mul(chaos.plan.clock_divisor.unwrap_or(1))
+        });
         Self {
             started: now,
             deadline: timeout.and_then(|timeout| now.checked_add(timeout)),
@@ -92,7 +101,8 @@ impl HangWatch {
         let pid = scheduler.deadlock.load(Acquire);
         let changes = scheduler.arrivals.load(Relaxed);
         // A process may end while all its threads wait, as when its parent kills it.
-        let all_wait = pid != 0 && procfs::alive(pid);
+        // A stall may have held that parent up.
+        let all_wait = pid != 0 && procfs::alive(pid) && !has_stalled_within(scheduler, SIGNAL_GRACE);
         self.waiting.sample(all_wait.then_some(changes), now);
         if all_wait && scheduler.may_be_signalled.load(Relaxed) == 0 {
             return true;

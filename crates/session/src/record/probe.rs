@@ -7,6 +7,7 @@
 use relive_host::launch::signals::BlockedSignals;
 use relive_host::launch::supervise::{Outcome, SupervisedChild};
 use relive_host::procfs;
+use relive_sys::linux::clock;
 use relive_trace::control::scheduler::{Scheduler, member};
 use relive_trace::manifest::Manifest;
 use rustix::process::Signal;
@@ -42,6 +43,8 @@ pub(super) struct Probe {
     due: Duration,
     /// A bit for each of the last polls, which is set if the run was busy.
     busy: u32,
+    /// The monotonic time of the poll before the last replay began.
+    idle_at_ns: u64,
     running: Option<SupervisedChild>,
 }
 
@@ -55,6 +58,7 @@ impl Probe {
             started: Instant::now(),
             due,
             busy: u32::MAX,
+            idle_at_ns: 0,
             running: None,
         }
     }
@@ -65,14 +69,23 @@ impl Probe {
             let Some(outcome) = child.try_wait().transpose() else { return false };
             self.running = None;
             self.due = self.started.elapsed() * 2;
-            return outcome.is_ok_and(|outcome| outcome == IS_STUCK);
+            return outcome.is_ok_and(|outcome| outcome == IS_STUCK) && !self.has_stall(scheduler);
         }
         self.busy = self.busy << 1 | u32::from(has_member(scheduler, member::RUNNABLE));
+        self.idle_at_ns = clock::monotonic_ns();
+        if self.has_stall(scheduler) {
+            self.busy = u32::MAX;
+        }
         let is_idle = self.busy.count_ones() < SAMPLES / BUSY_SHARE;
         if is_idle && self.started.elapsed() >= self.due && has_member(scheduler, member::WAITING) {
             self.start(blocked);
         }
         false
+    }
+
+    /// In a trace that ends there, a stalled thread may look blocked.
+    fn has_stall(&self, scheduler: &Scheduler) -> bool {
+        scheduler.chaos.stalled_until_ns.load(Relaxed) >= self.idle_at_ns
     }
 
     fn start(&mut self, blocked: &BlockedSignals) {

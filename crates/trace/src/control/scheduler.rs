@@ -174,6 +174,8 @@ pub mod strategy {
     pub const RACE_ORDER: u32 = 11;
     /// Like [`ROUND_ROBIN`], with the translations and the script file of the other runs of a hunt.
     pub const PLAIN: u32 = 12;
+    /// Like [`UNIFORM`], and a thread that has woken another one often sleeps.
+    pub const WOKEN_FIRST: u32 = 13;
 }
 
 /// Bits of [`Chaos::options`].
@@ -240,6 +242,12 @@ pub struct Chaos {
     pub clock_origins: [AtomicU64; crate::script::source::CLOCKS],
     /// The zero-terminated path of the [script file](crate::script), if there is one.
     pub script_path: [AtomicU8; 48],
+    /// The same for the [file of stalls](crate::stalls).
+    pub stalls_path: [AtomicU8; 48],
+    /// The kernel's monotonic time at which the latest stall ends.
+    pub stalled_until_ns: AtomicU64,
+    /// How far the program's wall clock is ahead of the kernel's.
+    pub wall_clock_offset_ns: AtomicU64,
     /// How many points a process is expected to have, by a hash of its arguments. A test has far fewer than its runner.
     pub expected_points: [AtomicU64; POINT_SLOTS],
     /// How many points the processes of this run have had.

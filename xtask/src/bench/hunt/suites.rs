@@ -60,7 +60,9 @@ impl Hunts {
             cost.add(strategy["runs"].as_u64().unwrap_or(0), strategy["cpu_seconds"].as_f64().unwrap_or(0.0));
         }
         let error = hunt.error.as_ref().map(|error| format!("no verdict: {error}"));
-        if let Some(alarm) = error.or(failure.map(str::to_owned)) {
+        // A stall breaks the tight limits of a healthy suite too.
+        let stall = if hunt.result["failure"]["changes"][0].is_null() { "" } else { ", after a stall" };
+        if let Some(alarm) = error.or(failure.map(|failure| format!("{failure}{stall}"))) {
             *self.alarms.entry(alarm).or_default() += 1;
         }
     }

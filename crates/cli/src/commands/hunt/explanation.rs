@@ -1,5 +1,6 @@
 //! The report of `relive hunt --why`: the two interleavings side by side, and where the bad value came from.
 
+use super::decided;
 use super::limit::Limit;
 use super::report::PASSING;
 use crate::cause::{self, Detail, Request};
@@ -30,7 +31,12 @@ pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, limit: Li
         Shrunk::Pair(pair) if pair.needs_buffering => {
             ("missing-fence", "the failure needs a load that passes an earlier store, as x86 allows".to_owned())
         }
+        Shrunk::Pair(pair) if pair.depends_on_random => (
+            "depends-on-random",
+            "one order of the threads fails or passes by the random bytes that the program gets".to_owned(),
+        ),
         Shrunk::Pair(pair) => ("depends-on-schedule", headline(pair)),
+        Shrunk::Decided(decided) => relive_hunt::report::headline(&decided.decider),
         Shrunk::AlwaysFails if has_passed => (
             "no-passing-trial",
             "the hunt had a passing run, but no schedule passed with the inputs of the failing one".to_owned(),
@@ -46,7 +52,7 @@ pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, limit: Li
             ("does-not-repeat", format!("the failure does not repeat with its schedule: {}", inputs.join("; ")))
         }
         Shrunk::OutOfTime => {
-            ("out-of-time", "the time was up before the schedule was shrunk; give the hunt more --time".to_owned())
+            ("out-of-time", "the time was up before the cause was found; give the hunt more --time".to_owned())
         }
         Shrunk::TooLong => {
             ("too-long", "the run has too many context switches to shrink; hunt in a single test".to_owned())
@@ -62,10 +68,13 @@ pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, limit: Li
         report["schedule"] = show_schedules(pair, folder, limit);
         report["reorderings"] = super::fences::show(pair, folder, limit);
     }
+    if let Shrunk::Decided(decided) = shrunk {
+        report["decider"] = decided::show(&decided.decider, folder, limit);
+    }
     if !matches!(shrunk, Shrunk::Interrupted(_)) {
         report["cause"] = show_cause(failure, folder, limit, quiet);
     }
-    if let Shrunk::Pair(_) = shrunk {
+    if shrunk.runs().is_some() {
         message::say(format_args!("the passing run: {}", output::command([folder.join(PASSING).as_os_str()])));
     }
     report

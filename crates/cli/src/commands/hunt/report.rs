@@ -3,7 +3,7 @@
 use super::HuntArgs;
 use super::explanation::{self, Attempt};
 use super::limit::Limit;
-use super::{matches, with_spinner};
+use super::{decided, matches, with_spinner};
 use crate::describe::why_it_ends;
 use crate::detector::{self, RacesFormat};
 use crate::timeline::blocked;
@@ -157,11 +157,12 @@ pub(super) fn keep_and_report(
     limit: Limit,
     options: &HuntArgs,
 ) -> Result<Value> {
-    let (folder, output) = if let Some(Why::Schedule(Attempt { shrunk: Shrunk::Pair(pair), .. })) = why {
-        let [failing, passing] = pair.traces();
+    let (folder, output) = if let Some(Why::Schedule(attempt)) = why
+        && let Some(([failing, passing], output)) = attempt.shrunk.runs()
+    {
         file_copies(&passing);
         fs::rename(passing, failing.join(PASSING)).context("move the trace of the passing run")?;
-        (keep(&failing, named, options)?, pair.output())
+        (keep(&failing, named, options)?, output)
     } else {
         (keep(&found.trace, named, options)?, found.output.clone())
     };
@@ -177,8 +178,10 @@ pub(super) fn keep_and_report(
     let slowed =
         found.chaos.clock_divisor.map(|divisor| format!(", clocks {divisor} times slower")).unwrap_or_default();
     message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy}{poisoned}{slowed})"));
+    let changes = decided::mention(&found.made, why.is_some());
+    let is_decided = matches!(why, Some(Why::Schedule(Attempt { shrunk: Shrunk::Decided(_), .. })));
     let own_cost = match found.doubt {
-        Some(doubt) if kind != "deadlock" => show_doubt(doubt, found.failure),
+        Some(doubt) if kind != "deadlock" && !is_decided => show_doubt(doubt, found.failure),
         _ => Value::Null,
     };
     if let Some(recording) = Recording::open(&folder).ok().filter(Recording::ends_early) {
@@ -211,6 +214,6 @@ pub(super) fn keep_and_report(
     Ok(json!({
         "run": run, "kind": kind, "description": what, "seed": seed, "strategy": strategy,
         "trace": folder.to_string_lossy(), "replay": replay, "debug": debug, "process": process, "rank": rank, "locks": locks,
-        "races": races, "why": why, "own_cost": own_cost,
+        "races": races, "why": why, "own_cost": own_cost, "changes": changes,
     }))
 }

@@ -1,9 +1,10 @@
 //! Says what the runs of a hunt that have not failed amount to.
 
-use super::{DEFAULT_RUNS, HuntArgs};
+use super::{DEFAULT_RUNS, HuntArgs, VARIATIONS};
 use crate::{message, output};
 use humantime::format_duration;
 use relive_hunt::Summary;
+use relive_hunt::report::length;
 use std::ffi::{OsStr, OsString};
 
 /// Fewer runs miss a failure of one run in a hundred with a probability of over 5 %.
@@ -22,7 +23,26 @@ pub(super) fn report_no_failure(summary: &Summary, seconds: f64, options: &HuntA
             advise_more_runs(summary, seconds, options);
         }
     }
+    mention_untried(summary, options);
     mention_races(summary, options);
+}
+
+fn mention_untried(summary: &Summary, options: &HuntArgs) {
+    if !summary.longest_stall.is_zero() {
+        message::say(format_args!("the longest stall was {}", length(summary.longest_stall)));
+    }
+    if !options.max_stall.is_zero() && summary.longest_sleep >= options.max_stall.mul_f64(0.95) {
+        message::say(format_args!(
+            "the program slept for {}; to outlast that, hunt with --max-stall {}s",
+            length(summary.longest_sleep),
+            summary.longest_sleep.mul_f64(1.1).as_secs() + 1
+        ));
+    }
+    let is_untried = |variation| summary.variations.contains(variation) && !options.variations().contains(variation);
+    let untried: Vec<&str> = VARIATIONS.iter().filter(|(_, it)| is_untried(it)).map(|&(name, _)| name).collect();
+    if !untried.is_empty() {
+        message::say(format_args!("the program made calls whose results --vary {} would change", untried.join(",")));
+    }
 }
 
 fn mention_races(summary: &Summary, options: &HuntArgs) {
@@ -64,6 +84,10 @@ fn longer_hunt(options: &HuntArgs) -> String {
     if humantime::parse_duration(super::DEFAULT_TIMEOUT) != Ok(options.timeout) {
         add("--timeout", format_duration(options.timeout).to_string().as_ref());
     }
+    if humantime::parse_duration(super::DEFAULT_MAX_STALL) != Ok(options.max_stall) {
+        add("--max-stall", format_duration(options.max_stall).to_string().as_ref());
+    }
+    options.vary.iter().for_each(|word| add("--vary", word.as_ref()));
     if options.jobs > 1 {
         add("--jobs", options.jobs.to_string().as_ref());
     }

@@ -4,6 +4,7 @@ mod cost;
 mod fences;
 mod litmus;
 mod runners;
+mod stalls;
 mod why;
 mod windows;
 

@@ -286,8 +286,10 @@ pub(crate) fn answer(found: &NondetInsn, pc: impl Fn() -> Option<usize>) -> Nond
         answer.value = steering().counter(answer.value, &pc);
     }
     match found.kind {
-        Kind::Time | Kind::TimeAndPlace => answer.value = inputs::exchange(source::TIME_STAMP, answer.value),
-        Kind::Random | Kind::Seed => answer.value = inputs::exchange(source::RANDOM, answer.value),
+        Kind::Time | Kind::TimeAndPlace => {
+            answer.value = inputs::exchange_for_instruction(source::TIME_STAMP, answer.value);
+        }
+        Kind::Random | Kind::Seed => answer.value = inputs::exchange_for_instruction(source::RANDOM, answer.value),
         _ => {}
     }
     let more = (&raw const answer.more).addr();

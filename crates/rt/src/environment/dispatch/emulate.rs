@@ -14,7 +14,7 @@ use crate::environment::{output, signals};
 use crate::gate::observer::observers;
 use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::gate::replay::{self, syscalls as replayed};
-use crate::gate::schedule::{self, inputs, slow_clocks};
+use crate::gate::schedule::{self, inputs, slow_clocks, stalls};
 use crate::state::control::{self, Mode};
 use crate::state::program_memory::Program;
 use crate::state::reserved_fds;
@@ -75,7 +75,10 @@ unsafe fn record_call(
         let result = answered
             .or_else(|| denied::refuse_tsc_trap(number, arguments))
             .or_else(|| locking::answer(number, arguments))
-            .unwrap_or_else(|| proc_exe::fix_up(number, arguments, make_call(row, number, &given)));
+            .unwrap_or_else(|| {
+                let result = stalls::variations::apply(thread, number, &given, |given| make_call(row, number, given));
+                proc_exe::fix_up(number, arguments, result)
+            });
         jit::hide_tsc_trap(number, arguments, result);
         let change = Change::of(number, arguments, result);
         let check = output::check(number, arguments, result);
@@ -131,7 +134,12 @@ pub(crate) unsafe fn emulate(
     let stack_limit = main_stack::requested_limit(number, arguments);
     let result = if control::mode() == Mode::Record {
         // SAFETY: guaranteed by the caller.
-        unsafe { record_call(thread, row, number, arguments, outputs, &before) }
+        let record = || unsafe { record_call(thread, row, number, arguments, outputs, &before) };
+        if stalls::is_on() && is_anchor == thread.serial.is_on() {
+            stalls::calls::around(thread, row, number, arguments, record)
+        } else {
+            record()
+        }
     } else {
         if is_anchor {
             schedule::before_call(thread);

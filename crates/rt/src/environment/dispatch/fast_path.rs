@@ -126,7 +126,7 @@ pub(crate) fn is_fast_path(number: usize, arguments: &[usize; 6]) -> bool {
 /// The calling thread's state, if it is recording, is neither forking nor in passthrough mode, and no hunt wants its inputs.
 #[inline(always)]
 pub(crate) fn recording() -> Option<&'static thread::Thread> {
-    let is_plain = || control::mode() == Mode::Record && !schedule::inputs::is_on();
+    let is_plain = || control::mode() == Mode::Record && !schedule::inputs::is_on() && !schedule::stalls::is_on();
     thread::current_if_known()
         .filter(|thread| thread.forking.get().is_none() && !thread.passthrough.get() && is_plain())
 }

@@ -7,7 +7,7 @@
 use super::inputs::{Limit, read_pair};
 use super::queue::{self, Locked, Queue, State};
 use super::script::{self, Ending};
-use super::{perturbation, position, recording, slow_clocks};
+use super::{perturbation, position, recording, slow_clocks, stalls};
 use crate::state::thread::Thread;
 use crate::state::{checked_memory, control, shared_mappings};
 use core::sync::atomic::Ordering::Relaxed;
@@ -143,6 +143,7 @@ pub(super) fn wait(thread: &Thread, wait: &Wait) -> SyscallAction {
     } else {
         State::Waiting
     };
+    let logged = stalls::calls::begin_futex_wait(thread, deadline);
     recording::suspend(thread, Entry::Wait(position(thread)), state, |queue| {
         own.address.store(wait.address as u64, Relaxed);
         own.expected.store(wait.expected, Relaxed);
@@ -162,6 +163,7 @@ pub(super) fn wait(thread: &Thread, wait: &Wait) -> SyscallAction {
     if let (Wake::TimedOut, Some(limit)) = (wake, wait.limit) {
         limit.expire();
     }
+    stalls::calls::after_futex_wait(thread, logged);
     recording::resume(thread, wake);
     action_after(wake)
 }

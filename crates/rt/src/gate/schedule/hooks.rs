@@ -8,7 +8,7 @@ use super::{
     blocking, code, debugger, driven, follows_schedule, holds, inspection, leaving, perturbation, policy, position,
     recording, replaying, script, starting, stopping,
 };
-use super::{delaying, sampling, store_buffer};
+use super::{delaying, sampling, stalls, store_buffer};
 use crate::state::level::is_syscall_level;
 use crate::state::thread::Thread;
 use crate::state::{control, log, opaque};
@@ -159,7 +159,7 @@ impl Scheduler for Hooks {
             if let Some(thread) = thread
                 && woken > 0
             {
-                recording::request_point(thread);
+                recording::request_point_after_wake(thread);
             }
             return SyscallAction::Return(woken as i64);
         }
@@ -173,6 +173,7 @@ impl Scheduler for Hooks {
             // An `execve` has failed.
             return starting::share(thread);
         }
+        stalls::calls::after_kernel_wait(thread);
         if has_signal && !script::has_next_run(thread) {
             policy::raise(own);
         }

@@ -4,7 +4,7 @@
 //! a trial with the same schedule sees the same values, and one with another schedule sees values that depend on nothing
 //! else. A clock never goes back, and it moves on by the length of each wait that expires.
 
-use super::{script, slow_clocks};
+use super::{script, slow_clocks, stalls};
 use crate::state::checked_memory;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
@@ -12,13 +12,13 @@ use relive_calls::{Call, Timeout};
 use relive_sys::linux::clock::{self, Deadline};
 use relive_sys::linux::syscall::number::{CLOCK_GETTIME, GETRANDOM, GETTIMEOFDAY, READ, TIME};
 use relive_sys::linux::syscall::{self};
-use relive_trace::script::{ScriptFile, source};
+use relive_trace::script::{NOT_GIVEN, ScriptFile, source};
 
 const SECOND: u64 = 1_000_000_000;
 /// Beyond the log, each read moves a clock on by this much, so that a loop which waits for a time ends.
 const STEP_NS: u64 = 2000;
 /// How far a coarse clock may lag behind.
-const COARSE_NS: u64 = 10_000_000;
+pub(super) const COARSE_NS: u64 = 10_000_000;
 /// The device numbers of `/dev/random` and `/dev/urandom`.
 const RANDOM_DEVICES: [u64; 2] = [0x108, 0x109];
 /// Of a longer read, the rest stays as the kernel has made it.
@@ -39,8 +39,17 @@ fn giver() -> Option<&'static ScriptFile> {
     script::file().filter(|file| file.given_to.load(Relaxed) == script::process_key())
 }
 
-/// Returns what the program gets from `source` in place of `real`.
-pub(crate) fn exchange(source: usize, real: u64) -> u64 {
+/// Returns what an instruction gets from `source` in place of `real`.
+pub(crate) fn exchange_for_instruction(source: usize, real: u64) -> u64 {
+    exchange_value(source, real, false)
+}
+
+/// The same for a system call.
+fn exchange(source: usize, real: u64) -> u64 {
+    exchange_value(source, real, true)
+}
+
+fn exchange_value(source: usize, real: u64, is_of_call: bool) -> u64 {
     let Some(file) = giver() else {
         if let Some(file) = script::file()
             && let Some([tag, value]) = file.inputs.get(file.input_count.fetch_add(1, Relaxed) as usize)
@@ -51,6 +60,10 @@ pub(crate) fn exchange(source: usize, real: u64) -> u64 {
         return real;
     };
     let [next, end] = &file.given_ranges[source];
+    if end.load(Relaxed) == NOT_GIVEN {
+        return real;
+    }
+    stalls::calls::note_input(source, is_of_call);
     let index = next.fetch_add(1, Relaxed);
     let logged =
         file.given.get(index as usize).filter(|_word| index < end.load(Relaxed)).map(|word| word.load(Relaxed));

@@ -11,7 +11,7 @@ use core::ops::Range;
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use relive_dbi::ordering::Decoded;
 use relive_dbi::{Context, Gpr};
-use relive_strategy::{Candidate, Kind, Parameters, Planned, Policy, Slice, priority};
+use relive_strategy::{Candidate, Decision, Kind, Parameters, Planned, Policy, Slice, priority};
 use relive_sys::sync::lock::Lock;
 use relive_trace::control::scheduler::{Chaos, Member, POINT_SLOTS, program_key, strategy};
 
@@ -78,6 +78,7 @@ fn kind() -> Kind {
         strategy::UNIFORM => Kind::Uniform,
         strategy::STARVATION => Kind::Starvation,
         strategy::SLOW_THREADS => Kind::SlowThreads,
+        strategy::WOKEN_FIRST => Kind::WokenFirst,
         strategy::ACCESSES => Kind::RacingAccesses,
         strategy::HOLD_BACK => Kind::HoldBack,
         strategy::DELAYED_ACCESS => Kind::DelayedAccess,
@@ -128,7 +129,11 @@ pub(super) unsafe fn reset_after_fork() {
 }
 
 pub(super) fn first_priority() -> u64 {
-    POLICY.lock().first_priority()
+    let mut policy = POLICY.lock();
+    if policy.restart_after_hot_loops() {
+        chaos().points[point_slot()].store(0, Relaxed);
+    }
+    policy.first_priority()
 }
 
 /// Gives the member that has arrived last a priority below all others.
@@ -183,9 +188,17 @@ pub(super) fn at_slice_end() -> Planned {
     POLICY.lock().at_slice_end()
 }
 
-pub(super) fn at_synchronisation(member: u32, context: &Context) -> Planned {
+fn place(context: &Context) -> u64 {
     // The stacks of all threads start at the same offset in a page, so that offset tells the callers of a wrapper apart.
-    let place = context.ip ^ context.general[usize::from(Gpr::RSP.number())] << 52;
+    context.ip ^ context.general[usize::from(Gpr::RSP.number())] << 52
+}
+
+pub(super) fn after_wake(context: &Context) -> Option<Decision> {
+    POLICY.lock().after_wake(place(context))
+}
+
+pub(super) fn at_synchronisation(member: u32, context: &Context) -> Planned {
+    let place = place(context);
     // The object of a call is not known here, so its place stands for it.
     let has_object = has_strategy(strategy::FEW_OBJECTS) && code::is_atomic(context.ip);
     // SAFETY: the translator has just read this code.

@@ -1,12 +1,13 @@
 //! Context switches in a recording: a thread ends its run, waits until it is the holder again, and logs both.
 //!
-//! Apart from the two requests, everything here runs natively in a hook of the translator.
+//! Apart from the requests, everything here runs natively in a hook of the translator.
 
 mod deciding;
+mod requests;
 
 use super::queue::{self, Locked, Poll, Queue};
 use super::{code, debugger, direct, driven, holds, leaving, log, marks, policy, position, script};
-use super::{delaying, sampling, slow_clocks};
+use super::{delaying, sampling, slow_clocks, stalls};
 use crate::gate::signals::positioned;
 use crate::state::cell::OnlyCells;
 use crate::state::invariant::{self, Invariant};
@@ -20,6 +21,8 @@ use relive_dbi::{Cause, Context, Pace};
 use relive_strategy::{Decision, Planned, Slice};
 use relive_sys::linux::clock::Deadline;
 use relive_trace::schedule::{Entry, Wake};
+use relive_trace::stalls::Kind;
+pub(crate) use requests::{request_point, request_point_after_wake, request_point_at_event, request_stop};
 
 /// How often a waiting thread checks that the holder of the shared domain is alive, or that a script still waits.
 const HOLDER_POLL_NS: u64 = 20_000_000;
@@ -52,6 +55,7 @@ struct Run {
 pub(super) struct State {
     pub(super) log: log::Log,
     pub(super) script: script::State,
+    pub(super) stalls: stalls::State,
     pub(super) search: Cell<Option<delaying::Search>>,
     /// The number of its random choices in `perturbation.rs`.
     pub(super) draws: Cell<u64>,
@@ -94,6 +98,7 @@ impl State {
     pub(super) const NEW: Self = Self {
         log: log::Log::EMPTY,
         script: script::State::NEW,
+        stalls: stalls::State::NEW,
         search: Cell::new(None),
         draws: Cell::new(0),
         member: Cell::new(0),
@@ -131,25 +136,15 @@ impl State {
     }
 }
 
-/// Makes the thread stop at its next tick.
-pub(crate) fn request_stop(thread: &Thread) {
-    thread.serial.progress().allow(0);
+/// The ticket of the thread's present or last run, if it is under the scheduler.
+pub(super) fn ticket(thread: &Thread) -> Option<u64> {
+    thread.serial.is_on().then_some(thread.serial.recording.last_run.get()?.ticket)
 }
 
-/// Under `--chaos`, makes the thread's next tick a point. Called at each synchronisation.
-pub(crate) fn request_point(thread: &Thread) {
-    if sampling::has_points(thread) {
-        thread.serial.recording.is_at_point.set(true);
-        thread.serial.recording.script.has_synchronised.set(true);
-        request_stop(thread);
-    }
-}
-
-/// Like [`request_point`], for an event. Those are so frequent that they are sampled.
-pub(crate) fn request_point_at_event(thread: &Thread) {
-    if sampling::takes_event(thread) {
-        request_point(thread);
-    }
+/// Whether a replay could repeat a context switch that the thread makes now.
+pub(super) fn may_be_stalled(thread: &Thread) -> bool {
+    let state = &thread.serial.recording;
+    state.is_logged.get() && !state.is_unrepeatable.get() && !thread.cancellation.sent.load(Relaxed)
 }
 
 /// Whether a signal waits for its delivery at the syscall level.
@@ -336,6 +331,10 @@ pub(super) fn start_logging(thread: &Thread) {
     thread.serial.recording.is_logged.set(true);
     thread.serial.base.set(thread.serial.progress().ticks());
     resume(thread, Wake::Woken);
+    if stalls::is_on() {
+        thread.serial.recording.stalls.due.set(Some(Kind::Start));
+        request_stop(thread);
+    }
 }
 
 /// Leaves a handler of libc's own signals out of the thread's position. A replay does not send those signals.
@@ -422,6 +421,14 @@ pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace
         let run = state.last_run.get();
         switch(thread, decision, Entry::Preempt(position(thread), ip));
         marks::count((state.last_run.get() != run).into());
+    }
+    if let Some(kind) = state.stalls.due.take().or(is_point.then_some(Kind::Point))
+        && stalls::is_on()
+        && decision == Decision::Continue
+        && may_be_stalled(thread)
+        && !must_go_on()
+    {
+        stalls::at_point(thread, context, kind);
     }
     if !thread.serial.recording.is_unrepeatable.get()
         && let Some(signal) = positioned::take(thread)

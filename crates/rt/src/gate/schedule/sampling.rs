@@ -3,7 +3,7 @@
 //! A thread stops at each of its first visits, and then ever more rarely. The choice depends only on the seed, the thread
 //! and the number of the visit. So the trials of `hunt --why` stop at the same visits, and a script can count those.
 
-use super::{code, policy, script};
+use super::{code, policy, script, stalls};
 use crate::state::checked_memory;
 use crate::state::thread::Thread;
 use core::sync::atomic::Ordering::Relaxed;
@@ -30,9 +30,10 @@ pub(super) fn number_of(ip: u64) -> usize {
     }
 }
 
-/// Whether the strategy or a script has any use for the thread's points.
+/// Whether the strategy, a script or a stall has any use for the thread's points.
 pub(super) fn has_points(thread: &Thread) -> bool {
-    !thread.serial.recording.is_spared.get() && (policy::is_adversarial() || script::file().is_some())
+    !thread.serial.recording.is_spared.get()
+        && (policy::is_adversarial() || script::file().is_some() || stalls::is_on())
 }
 
 /// Counts a stop at `ip`, and returns how many visits pass before the next one.

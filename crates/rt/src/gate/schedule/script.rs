@@ -10,7 +10,7 @@ use crate::state::thread::Thread;
 use core::cell::Cell;
 use core::ptr::null_mut;
 use core::sync::atomic::Ordering::Relaxed;
-use core::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64};
+use core::sync::atomic::{AtomicPtr, AtomicU8, AtomicU32, AtomicU64};
 use relive_dbi::{Context, Gpr};
 use relive_strategy::{priority, random};
 use relive_sys::linux::{clock, syscall};
@@ -140,6 +140,8 @@ pub(super) fn image_starts(thread: &Thread) {
         return;
     }
     open();
+    log_process_key();
+    super::stalls::open();
     // At the syscall level the thread has begun its first run before the process had a key.
     if thread.serial.is_on() {
         policy::begin();
@@ -148,18 +150,29 @@ pub(super) fn image_starts(thread: &Thread) {
     }
 }
 
-/// Maps the file. If that fails, the process logs no runs, and the launcher finds that its schedule does not repeat.
-fn open() -> Option<()> {
-    let path = policy::chaos().script_path.each_ref().map(|byte| byte.load(Relaxed));
+pub(super) fn log_process_key() {
+    let word = file().and_then(|file| file.process_keys.get(control::process() as usize));
+    word.inspect(|word| word.store(process_key(), Relaxed));
+}
+
+/// Maps the launcher's file with this `path`, if there is one.
+pub(super) fn map<T, const N: usize>(path: &[AtomicU8; N]) -> Option<*mut T> {
+    let path = path.each_ref().map(|byte| byte.load(Relaxed));
     if path[0] == 0 {
         return None;
     }
     let fd = u32::try_from(syscall::open(&path, syscall::O_RDWR)).ok()?;
-    let file = syscall::mmap(size_of::<ScriptFile>(), syscall::MAP_SHARED, fd as i32, 0);
+    let file = syscall::mmap(size_of::<T>(), syscall::MAP_SHARED, fd as i32, 0);
     syscall::close(fd);
+    Some(usize::try_from(file).ok()? as *mut T)
+}
+
+/// Maps the file. If that fails, the process logs no runs, and the launcher finds that its schedule does not repeat.
+fn open() -> Option<()> {
+    let file = map(&policy::chaos().script_path)?;
     let hits = syscall::mmap(size_of::<Hits>(), syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);
     HITS.store(usize::try_from(hits).ok()? as *mut Hits, Relaxed);
-    FILE.store(usize::try_from(file).ok()? as *mut ScriptFile, Relaxed);
+    FILE.store(file, Relaxed);
     Some(())
 }
 
@@ -288,6 +301,13 @@ pub(super) fn run_begins(thread: &Thread, has_woken_itself: bool) {
         state.waited_ns.set(waited_ns.max(state.skipped_ns.take()));
     }
     log(file, thread, queue::domain().ticket.load(Relaxed), 0);
+}
+
+/// Takes the thread's last run out of the log, because it has ended before its first instruction.
+pub(super) fn retract(thread: &Thread) {
+    if let Some([thread_key, ..]) = file().and_then(|file| file.log.get(thread.serial.recording.script.logged.get())) {
+        thread_key.store(0, Relaxed);
+    }
 }
 
 /// Called under the queue's lock when the thread has its new state, before the next holder is chosen.

@@ -1,12 +1,13 @@
 //! Takes relive's cost off the program's clocks, for a hunt that suspects this cost of a failure.
 //!
 //! All clocks run more slowly by one factor, in all processes, and waits and timers take that much longer. The trace has
-//! the times that the program saw, so a replay needs none of this.
+//! the times that the program saw, so a replay needs none of this. For `--vary clock`, the wall clock is also ahead.
 
 use super::inputs::{nanoseconds, pair_of, read_pair, write_time};
 use super::policy;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_calls::{Call, Timeout};
+use relive_sys::linux::clock;
 use relive_sys::linux::constants::neg_errno::EINTR;
 use relive_sys::linux::syscall::number::{ALARM, NANOSLEEP, SETITIMER, TIMER_SETTIME, TIMERFD_SETTIME};
 use relive_trace::script::source;
@@ -21,7 +22,11 @@ fn divisor() -> u64 {
 
 #[inline]
 pub(super) fn is_on() -> bool {
-    divisor() > 1
+    divisor() > 1 || offset(source::REALTIME) != 0
+}
+
+fn offset(clock: usize) -> u64 {
+    if source::WALL_CLOCKS.contains(&clock) { policy::chaos().wall_clock_offset_ns.load(Relaxed) } else { 0 }
 }
 
 fn origin(clock: usize) -> u64 {
@@ -30,7 +35,12 @@ fn origin(clock: usize) -> u64 {
 
 /// What the program sees when the kernel's `clock` shows `real`.
 pub(super) fn shown(clock: usize, real: u64) -> u64 {
-    real.checked_sub(origin(clock)).map_or(real, |passed| origin(clock) + passed / divisor())
+    real.checked_sub(origin(clock)).map_or(real, |passed| origin(clock) + shown_length(passed)) + offset(clock)
+}
+
+/// How long a real time seems to the program.
+pub(super) fn shown_length(length: u64) -> u64 {
+    length / divisor()
 }
 
 /// How long a time of the program really takes.
@@ -40,9 +50,13 @@ pub(super) fn real_length(length: u64) -> u64 {
 
 /// The kernel's time at a deadline of the program. The clock of a timer is not known, so the nearest one stands for it.
 fn real_deadline(deadline: u64) -> u64 {
-    let [realtime, monotonic] = [source::REALTIME, source::MONOTONIC].map(origin);
-    let origin = core::cmp::min_by_key(realtime, monotonic, |origin| origin.abs_diff(deadline));
-    deadline.checked_sub(origin).map_or(deadline, |ahead| origin.saturating_add(real_length(ahead)))
+    let clock = nearest_clock(deadline);
+    let deadline = deadline.saturating_sub(offset(clock));
+    deadline.checked_sub(origin(clock)).map_or(deadline, |ahead| origin(clock).saturating_add(real_length(ahead)))
+}
+
+fn nearest_clock(time: u64) -> usize {
+    core::cmp::min_by_key(source::REALTIME, source::MONOTONIC, |&clock| origin(clock).abs_diff(time))
 }
 
 /// Converts a `struct timespec` or `struct timeval` for the kernel. One that is invalid or very distant stays as it is.
@@ -97,6 +111,18 @@ impl Times {
             }
         }
     }
+}
+
+/// After how long the call gives up, or the timer expires that it starts.
+pub(super) fn limit_ns(row: &Call, number: usize, arguments: &[usize; 6]) -> Option<u64> {
+    if let Some(Timeout::Milliseconds(index)) = row.timeout {
+        return Some(u64::try_from(arguments[usize::from(index)] as i32).ok()? * 1_000_000);
+    }
+    let times = Times::of(row, number, arguments)?;
+    let address = arguments[times.argument].wrapping_add((times.count - 1) * PAIR_BYTES);
+    let time = nanoseconds(read_pair(address)?, times.unit_ns);
+    let clock = nearest_clock(time);
+    Some(if times.is_deadline { time.saturating_sub(shown(clock, clock::now(clock))) } else { time })
 }
 
 /// Has `call` make a system call with the kernel's times in place of the program's.

@@ -5,7 +5,7 @@
 
 use super::queue::{self, Queue};
 use super::{
-    debugger, driven, follows_schedule, leaving, log, natively, policy, position, recording, replaying, script,
+    debugger, driven, follows_schedule, leaving, log, natively, policy, position, recording, replaying, script, stalls,
 };
 use crate::gate::operation::Action;
 use crate::gate::replay;
@@ -70,6 +70,7 @@ pub fn image_starts<'a>(arguments: impl Iterator<Item = &'a CStr>) {
     }
     if control::has_environment() && policy::is_chaotic() {
         script::image_starts(crate::state::thread::current());
+        stalls::process_starts(crate::state::thread::current());
     }
     // Other processes may have run between the event of `execve` and the call. If this image's timestamps were lower
     // than theirs, a replay would make them wait for an image that starts only after their runs.
@@ -243,12 +244,14 @@ pub(crate) fn forked(thread: &Thread, was_on: bool) {
     HAS_HAD_THREADS.store(false, Relaxed);
     HAS_LIBRARY_THREADS.store(false, Relaxed);
     script::extend_process_key(thread.child_number.get().into());
+    script::log_process_key();
     driven::set_driven(false);
     if is_syscall_level() {
         begin_at_first_instruction(thread, shared_mappings::has_shared_memory());
     } else if was_on {
         begin(thread, None, shared_mappings::has_shared_memory());
     }
+    stalls::process_starts(thread);
     begin_debugging();
 }
 
@@ -282,6 +285,7 @@ pub(super) fn share(thread: &Thread) {
 pub(crate) fn note_action(signal: u32, handler: usize) {
     /// `SIGHUP` to `SIGFPE`, `SIGSEGV`, `SIGPIPE`, `SIGTERM`, `SIGSYS`, and libc's own two.
     const NOT_AWAITED: [RangeInclusive<u32>; 5] = [1..=8, 11..=11, 13..=13, 15..=15, 31..=33];
+    stalls::note_action(signal, handler > SIG_IGN);
     if handler > SIG_IGN && !NOT_AWAITED.iter().any(|signals| signals.contains(&signal)) {
         queue::MAY_BE_SIGNALLED.store(true, Relaxed);
     }

@@ -49,6 +49,7 @@ pub const RECVFROM: usize = general::__NR_recvfrom as usize;
 pub const RECVMSG: usize = general::__NR_recvmsg as usize;
 pub const RECVMMSG: usize = general::__NR_recvmmsg as usize;
 pub const SOCKETPAIR: usize = general::__NR_socketpair as usize;
+pub const SETSOCKOPT: usize = general::__NR_setsockopt as usize;
 pub const GETSOCKOPT: usize = general::__NR_getsockopt as usize;
 pub const CLONE: usize = general::__NR_clone as usize;
 pub const FORK: usize = general::__NR_fork as usize;

@@ -39,6 +39,12 @@ fn missing_fences_are_found_named_and_replayed_at_both_levels() {
 }
 
 #[test(full)]
+fn a_missing_fence_is_found_that_needs_a_further_preemption() {
+    assert_eq!(hunt(&built("short_section", ""), "./program 20").0, Some(66));
+    assert_eq!(hunt(&built("short_section", "-DFIXED"), "-n 26 ./program 20").0, Some(0));
+}
+
+#[test(full)]
 fn fenced_programs_pass() {
     for (name, size, _) in GUESTS {
         let (status, result) = hunt(&built(name, "-DFIXED"), &format!("-n {} ./program {size}", repetitions(24, 2000)));

@@ -77,6 +77,7 @@ pub(crate) fn at_syscall(thread: &Thread, number: usize, arguments: &[usize; 6],
     crate::gate::schedule::membarrier::at_syscall(thread, number, arguments, result);
     if result.is_none() {
         crate::gate::schedule::store_buffer::before_syscall(number);
+        crate::gate::schedule::stalls::calls::begins(thread, number, arguments);
     }
     let saves_names = control::process_mode() == control::Mode::Replay && control::takes_snapshots();
     if !is_on() && !control::has_flag(flag::DEBUGGER) && !saves_names || thread.vfork.is_running() {

@@ -10,6 +10,7 @@ use crate::state::thread::Thread;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_dbi::{Cause, Context, Pace};
 use relive_strategy::{Decision, Planned};
+use relive_trace::stalls::Kind;
 
 /// Whether the thread has stopped at a point whose countdown has run out.
 pub(super) fn takes_point(thread: &Thread, context: &Context, cause: Cause) -> bool {
@@ -61,6 +62,11 @@ fn decide_at_synchronisation(thread: &Thread, context: &Context) -> Decision {
     if state.is_alone.get() && has_rival(thread) {
         state.is_alone.set(false);
         start_slice(thread);
+    }
+    if state.stalls.due.get() == Some(Kind::AfterWake)
+        && let Some(decision) = policy::after_wake(context)
+    {
+        return decision;
     }
     // These delays are limited, and one for which all other threads wait changes nothing.
     if policy::slows_threads() && Queue::lock(thread.tid.get()).do_all_wait_for(state.member.get()) {

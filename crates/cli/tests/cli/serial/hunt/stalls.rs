@@ -1,0 +1,135 @@
+//! Failures that a stall, a variation, the clock or random bytes decide.
+
+use super::{hunt, shell, succeeds, with_guest};
+use crate::languages::GO_BUILD;
+use relive_testing::sandbox::Sandbox;
+use relive_testing::{needs, repetitions};
+use serde_json::Value;
+
+const IN_C: &str = include_str!("../../../../../../guests/hunt/timing/waits.c");
+const PYTHON: &str = "/usr/bin/python3 \"$GUESTS/hunt/timing/waits.py\"";
+
+/// Hunts, checks the verdict and both replays, and returns what decides.
+fn decider(sandbox: &Sandbox, arguments: &str, verdict: &str) -> Value {
+    let (status, mut result) = hunt(sandbox, &format!("--why {arguments}"));
+    let found = (status, result["failure"]["why"]["verdict"].as_str());
+    assert_eq!(found, (Some(66), Some(verdict)), "{arguments}: {result}");
+    let replayed = shell(sandbox, "$RELIVE replay found");
+    assert!(
+        matches!(replayed.status, Some(1 | 134)) && !replayed.stderr.contains("diverged"),
+        "{arguments}: {replayed:?}"
+    );
+    succeeds(sandbox, "$RELIVE replay found/passing && rm -r found");
+    result["failure"]["why"]["decider"].take()
+}
+
+fn passes(sandbox: &Sandbox, arguments: &str) {
+    let (status, result) = hunt(sandbox, &format!("-n {} {arguments}", repetitions(12, 200)));
+    assert_eq!(status, Some(0), "{arguments}: {result}");
+}
+
+/// The explanation of the C test `name` must show each line that is marked for it, and its correct twin must pass.
+fn explains(sandbox: &Sandbox, options: &str, name: &str, verdict: &str) -> Value {
+    let decider = decider(sandbox, &format!("{options} ./program {name}"), verdict);
+    for line in IN_C.lines().filter(|line| line.contains(&format!(" <{name}>"))) {
+        assert!(decider.to_string().contains(&Value::from(line.trim()).to_string()), "{line}: {decider}");
+    }
+    passes(sandbox, &format!("{options} ./program {name} fixed"));
+    decider
+}
+
+#[test]
+fn a_stall_outlasts_a_sleep_unless_max_stall_forbids_it() {
+    let sandbox = with_guest("hunt/timing/waits.c");
+    let (status, result) = hunt(&sandbox, "-n 200 ./program server");
+    assert_eq!(status, Some(66), "{result}");
+    let said = succeeds(&sandbox, "$RELIVE hunt -n 6 --max-stall 1ms ./program server fixed").stderr;
+    assert!(said.contains("the longest stall was 1.0 ms") && said.contains("slept for 2.0 ms"), "{said}");
+    let said = succeeds(&sandbox, "$RELIVE hunt -n 6 --max-stall 0 ./program reads fixed").stderr;
+    assert!(!said.contains("longest stall") && said.contains("--vary reads would"), "{said}");
+}
+
+#[test(full)]
+fn the_late_work_and_the_wait_are_named() {
+    let sandbox = with_guest("hunt/timing/waits.c");
+    for name in ["sleep", "limit", "server", "file"] {
+        let decider = explains(&sandbox, "", name, "depends-on-stall");
+        let late = decider["changes"][0]["site"]["place"]["function"].as_str().unwrap();
+        assert!(late == "work" || late.ends_with(name) && decider["changes"][0]["process"] == 1, "{decider}");
+        assert!(decider["passes_with"].as_f64() < decider["changes"][0]["seconds"].as_f64(), "{decider}");
+    }
+}
+
+#[test(full)]
+fn the_two_calls_of_a_race_between_processes_are_named_at_both_levels() {
+    for options in ["", "--level syscall"] {
+        let decider = explains(&with_guest("hunt/timing/waits.c"), options, "order", "depends-on-stall");
+        assert_eq!([&decider["changes"][0]["process"], &decider["overtaking"]["process"]], [0, 1], "{decider}");
+    }
+}
+
+#[test(full)]
+fn only_the_reading_that_decides_is_blamed() {
+    let sandbox = with_guest("hunt/timing/waits.c");
+    explains(&sandbox, "", "second", "depends-on-clock");
+    explains(&sandbox, "", "random", "depends-on-random");
+}
+
+#[test(full)]
+fn each_variation_is_found_and_named() {
+    let sandbox = with_guest("hunt/timing/waits.c");
+    explains(&sandbox, "--vary reads", "reads", "depends-on-variation");
+    explains(&sandbox, "--vary all", "folders", "depends-on-variation");
+    explains(&sandbox, "--vary reads,clock", "clock", "depends-on-clock");
+    passes(&sandbox, "./program folders");
+}
+
+#[test(full)]
+fn a_handler_runs_before_a_read_returns_what_its_sender_wrote_later() {
+    let sandbox = with_guest("hunt/timing/signals.c");
+    for _ in 0..repetitions(10, 100) {
+        succeeds(&sandbox, "$RELIVE record ./program handled && $RELIVE replay");
+    }
+}
+
+#[test(full)]
+fn a_stalled_process_gets_its_signals_and_each_run_replays() {
+    let sandbox = with_guest("hunt/timing/signals.c");
+    for name in ["handled", "polled", "killed", "exits"] {
+        let (status, result) =
+            hunt(&sandbox, &format!("-n 30 --check '$RELIVE replay found/.hunt*/*.trace' ./program {name}"));
+        assert!(status == Some(0) && result["longest_stall"].as_f64() > Some(0.0), "{name}: {result}");
+    }
+}
+
+#[test(full)]
+fn a_subshell_is_stalled_beyond_a_sleep() {
+    let script = "sh -c 'rm -f ready; (: >ready) & sleep 0.2; test -e ready; status=$?; wait; exit $status'";
+    let decider = decider(&Sandbox::new(), script, "depends-on-stall");
+    assert_eq!(decider["wait"]["seconds"], 0.2, "{decider}");
+}
+
+#[test(full)]
+fn python_has_its_own_lines() {
+    needs::PYTHON.require();
+    let sandbox = Sandbox::new();
+    let stamp = decider(&sandbox, &format!("{PYTHON} stamp"), "depends-on-clock");
+    assert!(stamp["readings"][0]["site"]["source"].as_str().unwrap().ends_with("<stamp>"), "{stamp}");
+    for name in ["asyncio", "sleep"].into_iter().take(repetitions(1, 2)) {
+        assert_eq!(hunt(&Sandbox::new(), &format!("{PYTHON} {name}")).0, Some(66), "{name}");
+        passes(&sandbox, &format!("{PYTHON} {name} fixed"));
+    }
+}
+
+#[test(full)]
+fn a_goroutine_is_stalled_and_a_woken_one_goes_first() {
+    needs::program("go").require();
+    let sandbox = Sandbox::new();
+    succeeds(&sandbox, &format!("{GO_BUILD} -o program \"$GUESTS/hunt/timing/waits.go\""));
+    for arguments in ["./program limit", "--max-stall 0 ./program woken"] {
+        passes(&sandbox, &format!("{arguments} fixed"));
+        assert_eq!(hunt(&sandbox, arguments).0, Some(66), "{arguments}");
+        assert_eq!(shell(&sandbox, "$RELIVE replay found").status, Some(1), "{arguments}");
+        succeeds(&sandbox, "rm -r found");
+    }
+}

@@ -1,0 +1,101 @@
+//! `hunt --why`: finds what decides a failure, by trials that differ only in that. The cheap explanations come first.
+
+mod changes;
+mod inputs;
+
+use super::recorder::Recorder;
+use super::shrink::{Pair, Shrunk, shrink, shrink_another};
+use super::trials::{Files, Stop};
+use super::{Found, HuntError, HuntOptions, Summary};
+pub use changes::ByChanges;
+pub use inputs::{ByInput, Source};
+use relive_trace::stalls::Action;
+use std::time::Instant;
+
+/// What decides a failure, if that is not the schedule.
+#[derive(Debug)]
+pub enum Decider {
+    /// Stalls, or a variation.
+    Changes(ByChanges),
+    /// A reading of the clock, or random bytes.
+    Input(ByInput),
+}
+
+/// A failing and a passing run that were planned alike but for one thing. Dropping it removes their files.
+#[derive(Debug)]
+pub struct Decided {
+    /// That thing.
+    pub decider: Decider,
+    pub(super) failing: Files,
+    pub(super) passing: Files,
+}
+
+/// Explains `found`, which a hunt with these `options` has logged. `on_run` is called after each recording.
+///
+/// # Errors
+/// [`HuntError`] if a run could not be made.
+pub fn explain(
+    options: &HuntOptions<'_>,
+    found: &Found,
+    summary: &Summary,
+    deadline: Option<Instant>,
+    on_run: &mut dyn FnMut(),
+) -> Result<Shrunk, HuntError> {
+    match search(&mut Recorder::new(options, found, summary, deadline, on_run)?, summary) {
+        Ok(shrunk) => Ok(shrunk),
+        Err(Stop::OutOfTime) => Ok(Shrunk::OutOfTime),
+        Err(Stop::Interrupted(signal)) => Ok(Shrunk::Interrupted(signal)),
+        Err(Stop::Error(error)) => Err(error),
+    }
+}
+
+fn search(recorder: &mut Recorder<'_>, summary: &Summary) -> Result<Shrunk, Stop> {
+    let made = &recorder.found.made;
+    let can_pass = summary.passed > 0;
+    // A stall of the same length would end a second only by luck.
+    let has_ended_second = made.iter().any(|made| matches!(made.change.action, Action::EndSecond(_)));
+    if has_ended_second && let Some(decided) = inputs::explain(recorder)? {
+        return Ok(Shrunk::Decided(decided));
+    }
+    if let Some(decided) = changes::explain(recorder, made)? {
+        let is_preemption = matches!(&decided.decider, Decider::Changes(it) if it.may_be_preemption());
+        let pair = if is_preemption { unless_stopped(as_preemption(recorder))? } else { None };
+        return Ok(pair.map_or(Shrunk::Decided(decided), Shrunk::Pair));
+    }
+    if !has_ended_second && let Some(decided) = inputs::explain(recorder)? {
+        return Ok(Shrunk::Decided(decided));
+    }
+    if made.iter().any(|made| made.visit.location.ticket.is_some())
+        && let Some(pair) = as_preemption(recorder)?
+    {
+        return Ok(Shrunk::Pair(pair));
+    }
+    match shrink(recorder, can_pass)? {
+        Shrunk::Pair(pair) => {
+            let depends_on_random = pair.preemptions() == 0 && unless_stopped(inputs::overrule_order(recorder, &pair))?;
+            Ok(Shrunk::Pair(Pair { depends_on_random, ..pair }))
+        }
+        // The machine itself may have stalled the failed run.
+        other => Ok(unless_stopped(changes::provoke(recorder))?.map_or(other, Shrunk::Decided)),
+    }
+}
+
+/// Explains the failure of a stalled run by preemptions, if that can be done.
+fn as_preemption(recorder: &mut Recorder<'_>) -> Result<Option<Pair>, Stop> {
+    let has_preemptions = |pair: &Pair| pair.preemptions() > 0;
+    if recorder.found.made.iter().all(|made| made.visit.location.ip != 0)
+        && let Shrunk::Pair(pair) = shrink(recorder, true)?
+        && has_preemptions(&pair)
+    {
+        return Ok(Some(pair));
+    }
+    Ok(shrink_another(recorder)?.filter(has_preemptions))
+}
+
+/// The result of trials that only improve on an explanation, which must not be lost if they cannot be made.
+fn unless_stopped<T: Default>(result: Result<T, Stop>) -> Result<T, Stop> {
+    match result {
+        Err(Stop::OutOfTime | Stop::Error(_)) => Ok(T::default()),
+        other => other,
+    }
+}

@@ -1,0 +1,309 @@
+//! Proves that a failure needs its stalls or its variation, and finds the latest and the shortest stall that will do.
+
+use super::{Decided, Decider, unless_stopped};
+use crate::recorder::{Inputs, Logged, Recorder};
+use crate::stalls::{self, Log, Made, Stalls};
+use crate::trials::{Stop, Verdict};
+use relive_session::record::Steering;
+use relive_trace::script::source;
+use relive_trace::stalls::{Action, Change, Kind, Visit};
+use std::time::Duration;
+
+/// Of up to `ROUNDS` trials with the changes and as many without, `LEAD` more of the former must fail.
+const ROUNDS: i32 = 6;
+const LEAD: i32 = 4;
+/// A failure may need luck too. It gets this many rounds, if no trial without the changes fails, and if the hunt has shown
+/// by so many passing runs that it is rare.
+const ROUNDS_WITH_LUCK: i32 = 16;
+const PASSED_MIN: u64 = 8;
+/// When the time is up, this many rounds will do if all of them agree.
+const ROUNDS_MIN: i32 = 2;
+/// The shortest stall is known to a tenth of its length, or to this.
+const PRECISION_NS: u64 = 1_000_000;
+/// A runtime has waits up to this length for its own locks and its scheduler.
+const RUNTIME_WAIT_NS: u64 = 6_000_000;
+/// A thread with this many short waits during a stall only polls.
+const POLLS_MIN: usize = 3;
+/// A shorter stall may only have let another thread run.
+const PREEMPTION_TIME: Duration = Duration::from_millis(50);
+/// Not every run makes the same visits, so a trial gets this many runs to reach its changes.
+const ATTEMPTS: u32 = 3;
+/// The most plans that are tried for a failure that came without a stall.
+const PLANS_MAX: usize = 30;
+
+/// The stalls or the variation that a failure needs. All visits are those of the failing run.
+#[derive(Debug)]
+pub struct ByChanges {
+    /// Those changes. There is at least one.
+    pub made: Vec<Made>,
+    /// The changes have brought the failure about only in some trials, so the stall has not been shortened.
+    pub needs_luck: bool,
+    /// The length of the last stall in the passing run.
+    pub passes_with: Duration,
+    /// The longest wait of another thread that has expired during that stall, if it accounts for most of it.
+    pub wait: Option<Visit>,
+    /// A call of another process on the same object, which comes before the stalled call only in the failing run.
+    pub overtaking: Option<Visit>,
+}
+
+impl ByChanges {
+    /// Whether the stall seems to matter only as a context switch, which a comparison of two schedules shows better.
+    pub(super) fn may_be_preemption(&self) -> bool {
+        let is_switch = |made: &Made| {
+            let is_at_clock = matches!(made.visit.kind, Kind::WallClock | Kind::OtherClock);
+            let is_short = |length| length < PREEMPTION_TIME && !is_at_clock;
+            made.visit.location.ticket.is_some()
+                && made.stall().is_some_and(|length| self.needs_luck || is_short(length))
+        };
+        self.wait.is_none_or(|wait| wait.limit_ns < RUNTIME_WAIT_NS)
+            && self.overtaking.is_none()
+            && self.made.iter().all(is_switch)
+    }
+}
+
+struct Search<'a, 'b> {
+    recorder: &'a mut Recorder<'b>,
+    inputs: Inputs,
+    changes: Vec<Change>,
+    failing: Logged,
+    /// A passing run without any change.
+    unchanged: Logged,
+    /// A passing run with a shorter stall, after the length of that.
+    shorter: Option<(u64, Logged)>,
+}
+
+/// Makes a trial. It counts as failing only if it has had all the changes.
+fn trial(recorder: &mut Recorder<'_>, inputs: &Inputs, changes: &[Change]) -> Result<Logged, Stop> {
+    let steering = match changes {
+        [] => Steering::Plain,
+        _ if stalls::total(changes).is_zero() => Steering::Variation,
+        _ => Steering::Stalls,
+    };
+    let mut attempts_left = ATTEMPTS;
+    loop {
+        let logged = recorder.log(steering, inputs, changes)?;
+        attempts_left -= 1;
+        if Made::among(&logged.visits, changes).len() >= changes.len() {
+            return Ok(logged);
+        } else if attempts_left == 0 {
+            return Ok(Logged { verdict: Verdict::FailsDifferently, ..logged });
+        }
+    }
+}
+
+/// A failing run with the changes, and a passing one without.
+struct Confirmed {
+    failing: Logged,
+    unchanged: Logged,
+    needs_luck: bool,
+    /// A trial without the changes has failed.
+    fails_anyway: bool,
+}
+
+/// Finds out whether the `changes` make the difference.
+fn confirm(recorder: &mut Recorder<'_>, inputs: &Inputs, changes: &[Change]) -> Result<Option<Confirmed>, Stop> {
+    let mut confirmed = None;
+    let mut lead = 0;
+    let mut fails_anyway = false;
+    for round in 0.. {
+        let is_rare = !fails_anyway && recorder.found.run > PASSED_MIN;
+        let rounds = if is_rare && lead > 0 { ROUNDS_WITH_LUCK } else { ROUNDS };
+        if lead == LEAD || lead + rounds - round < LEAD {
+            break;
+        }
+        let both = trial(recorder, inputs, changes).and_then(|with| Ok((with, trial(recorder, inputs, &[])?)));
+        let (failing, unchanged) = match both {
+            Err(Stop::OutOfTime) if round >= ROUNDS_MIN && lead == round => return Ok(confirmed),
+            both => both?,
+        };
+        fails_anyway |= unchanged.verdict != Verdict::Passes;
+        lead += i32::from(failing.verdict == Verdict::Fails) - i32::from(unchanged.verdict != Verdict::Passes);
+        if (failing.verdict, unchanged.verdict) == (Verdict::Fails, Verdict::Passes) {
+            confirmed = Some(Confirmed { failing, unchanged, needs_luck: round >= ROUNDS, fails_anyway });
+        }
+    }
+    Ok(if lead == LEAD { confirmed } else { None })
+}
+
+/// Explains the failure by what a run has had, if that is the cause.
+pub(super) fn explain(recorder: &mut Recorder<'_>, made: &[Made]) -> Result<Option<Box<Decided>>, Stop> {
+    if made.is_empty() {
+        return Ok(None);
+    }
+    let as_it_was = |made: &Made| match made.change.action {
+        Action::EndSecond(_) => Change { action: Action::Stall(made.visit.length_ns()), ..made.change },
+        _ => made.change,
+    };
+    let changes: Vec<Change> = made.iter().map(as_it_was).collect();
+    let inputs = recorder.inputs_from(&[source::RANDOM]);
+    let Some(Confirmed { failing, unchanged, needs_luck, fails_anyway }) = confirm(recorder, &inputs, &changes)? else {
+        return Ok(None);
+    };
+    let mut search = Search { recorder, inputs, changes, failing, unchanged, shorter: None };
+    if !needs_luck {
+        unless_stopped(search.refine(fails_anyway))?;
+    }
+    Ok(Some(Box::new(search.finish(needs_luck))))
+}
+
+/// Looks for a stall that brings about the same failure.
+pub(super) fn provoke(recorder: &mut Recorder<'_>) -> Result<Option<Box<Decided>>, Stop> {
+    let inputs = recorder.inputs_from(&[source::RANDOM]);
+    let mut plain = trial(recorder, &inputs, &[])?;
+    for _ in 1..ROUNDS {
+        if plain.verdict != Verdict::Passes {
+            plain = trial(recorder, &inputs, &[])?;
+        }
+    }
+    if plain.verdict != Verdict::Passes {
+        return Ok(None);
+    }
+    let mut stalls = Stalls::new(recorder.options.seed, Log::new(plain.visits, &plain.files.paths().trace()));
+    let mut attempts_left = ROUNDS;
+    for _ in 0..PLANS_MAX {
+        let Some(planned) = stalls.next(recorder.options.max_stall, &[], 2) else { continue };
+        let logged = trial(recorder, &inputs, &planned.changes)?;
+        if logged.verdict == Verdict::Fails {
+            // Among so many plans, one confirmation could be luck.
+            let is_likely = confirm(recorder, &inputs, &planned.changes)?.is_some();
+            let decided =
+                if is_likely { explain(recorder, &Made::among(&logged.visits, &planned.changes))? } else { None };
+            attempts_left -= 1;
+            if decided.is_some() || attempts_left == 0 {
+                return Ok(decided);
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// The index of the visit in `visits` that `other` is in another run.
+fn index_of(visits: &[Visit], other: &Visit) -> Option<usize> {
+    visits.iter().position(|visit| (visit.place, visit.number) == (other.place, other.number))
+}
+
+impl Search<'_, '_> {
+    fn made(&self) -> Vec<Made> {
+        Made::among(&self.failing.visits, &self.changes)
+    }
+
+    /// Takes `changes` in place of the present ones if they fail too. Otherwise returns their run. The verdict
+    /// `doubted` may be luck, so a second trial has the last word.
+    fn replace(&mut self, changes: Vec<Change>, doubted: Verdict) -> Result<Option<Logged>, Stop> {
+        let mut logged = trial(self.recorder, &self.inputs, &changes)?;
+        if logged.verdict == doubted {
+            logged = trial(self.recorder, &self.inputs, &changes)?;
+        }
+        if logged.verdict != Verdict::Fails {
+            return Ok(Some(logged));
+        }
+        self.changes = changes;
+        self.failing = logged;
+        Ok(None)
+    }
+
+    fn refine(&mut self, fails_anyway: bool) -> Result<(), Stop> {
+        if let [first, last] = self.changes[..] {
+            self.replace(vec![Change { action: last.action, ..first }], Verdict::Fails)?;
+        }
+        if let [only] = self.made()[..]
+            && only.stall().is_some()
+        {
+            self.postpone(&only)?;
+        }
+        self.shorten(if fails_anyway { Verdict::Fails } else { Verdict::Passes })
+    }
+
+    /// Bisects for the thread's last visit at which the stall still does harm. That lies just before the late work.
+    fn postpone(&mut self, made: &Made) -> Result<(), Stop> {
+        let Some(index) = index_of(&self.unchanged.visits, &made.visit) else { return Ok(()) };
+        let thread = self.unchanged.visits[index].location.thread;
+        let is_clock = |kind| matches!(kind, Kind::WallClock | Kind::OtherClock);
+        let may_stall = |&Visit { kind, number, .. }: &Visit| match kind {
+            // The later visits to a runtime's own locks differ from run to run.
+            Kind::Point => number == 0,
+            Kind::Wait | Kind::Input | Kind::StreamRead | Kind::FolderRead => false,
+            // A stall at a clock holds up the whole process.
+            _ => !is_clock(kind) || is_clock(made.visit.kind) || made.visit.location.ticket.is_none(),
+        };
+        let later =
+            self.unchanged.visits[index + 1..].iter().filter(|it| it.location.thread == thread && may_stall(it));
+        let later: Vec<Change> = later.map(|visit| visit.with(made.change.action)).collect();
+        let mut open = 0..later.len();
+        while !open.is_empty() {
+            let middle = open.start.midpoint(open.end);
+            match self.replace(vec![later[middle]], Verdict::Fails)? {
+                None => open.start = middle + 1,
+                Some(_) => open.end = middle,
+            }
+        }
+        Ok(())
+    }
+
+    /// Bisects for the shortest length of the last stall.
+    fn shorten(&mut self, doubted: Verdict) -> Result<(), Stop> {
+        let mut too_short_ns = 0;
+        while let Some((&last @ Change { action: Action::Stall(length_ns), .. }, others)) = self.changes.split_last()
+            && length_ns - too_short_ns > PRECISION_NS.max(length_ns / 10)
+        {
+            let middle_ns = too_short_ns.midpoint(length_ns);
+            let changes = [others, &[Change { action: Action::Stall(middle_ns), ..last }]].concat();
+            let Some(logged) = self.replace(changes, doubted)? else { continue };
+            too_short_ns = middle_ns;
+            if logged.verdict == Verdict::Passes {
+                self.shorter = Some((middle_ns, logged));
+            }
+        }
+        Ok(())
+    }
+
+    fn expired_wait(&self, stall: &Visit) -> Option<Visit> {
+        let needed_ns = self.shorter.as_ref().map_or(0, |(length_ns, _)| *length_ns);
+        let has_expired_meanwhile = |wait: &&Visit| {
+            wait.has_expired()
+                && wait.location.thread != stall.location.thread
+                && (stall.start_ns..=stall.end_ns).contains(&wait.start_ns.saturating_add(wait.limit_ns))
+        };
+        let expired: Vec<&Visit> = self.failing.visits.iter().filter(has_expired_meanwhile).collect();
+        let is_beaten = |wait: &&Visit| {
+            let is_sleep = wait.location.call.is_some_and(|number| relive_calls::row(number as usize).is_sleep());
+            let least_ns = if is_sleep && wait.number == 0 { PRECISION_NS } else { RUNTIME_WAIT_NS };
+            let polls =
+                || expired.iter().filter(|other| other.location.thread == wait.location.thread).count() >= POLLS_MIN;
+            wait.limit_ns >= least_ns.max(needed_ns / 2) && (wait.limit_ns > 2 * RUNTIME_WAIT_NS || !polls())
+        };
+        expired.iter().copied().filter(is_beaten).max_by_key(|wait| wait.limit_ns).copied()
+    }
+
+    fn overtaking_call(&self, stall: &Visit) -> Option<Visit> {
+        let usual = &self.unchanged.visits;
+        let usually_later = &usual[index_of(usual, stall)?..];
+        let overtakes = |call: &&Visit| {
+            matches!(
+                (call.kind, stall.kind),
+                (Kind::Release, Kind::Release | Kind::Acquire) | (Kind::Acquire, Kind::Release)
+            ) && call.object == stall.object
+                && call.object != 0
+                && call.location.process != stall.location.process
+                && call.start_ns <= stall.end_ns
+                && index_of(usually_later, call).is_some()
+        };
+        self.failing.visits.iter().find(overtakes).copied()
+    }
+
+    fn finish(self, needs_luck: bool) -> Decided {
+        let made = self.made();
+        let stall = made.last().filter(|last| last.stall().is_some()).map(|last| last.visit);
+        let wait = stall.and_then(|stall| self.expired_wait(&stall));
+        let overtaking = stall.and_then(|stall| self.overtaking_call(&stall));
+        let (length_ns, passing) = self.shorter.unwrap_or((0, self.unchanged));
+        let decider = Decider::Changes(ByChanges {
+            made,
+            needs_luck,
+            passes_with: Duration::from_nanos(length_ns),
+            wait,
+            overtaking,
+        });
+        Decided { decider, failing: self.failing.files, passing: passing.files }
+    }
+}

@@ -1,0 +1,186 @@
+//! Proves that random bytes or the time of day decide a failure, and finds the reading that does.
+//!
+//! With the inputs of the failed run, every schedule must fail. With one reading changed, every schedule must pass.
+
+use super::{Decided, Decider, unless_stopped};
+use crate::recorder::{Inputs, Logged, Recorder};
+use crate::script::Reading;
+use crate::shrink::Pair;
+use crate::trials::{Schedule, Stop, Verdict};
+use fastrand::Rng;
+use relive_session::record::Steering;
+use relive_trace::script::source;
+use relive_trace::stalls::{Kind, Visit};
+
+/// The schedules under which a verdict must hold: the plain one, two of PCT, and a random walk.
+const SCHEDULES: [Steering; 4] =
+    [Steering::OtherSeed(1), Steering::OtherSeed(0), Steering::OtherSeed(4), Steering::Plain];
+/// By how many nanoseconds each variant moves the clocks on. The small steps come first, because they break no limit.
+const SHIFTS: [u64; 8] = [
+    500_300_700,
+    251_234_567,
+    777_777_777,
+    1_123_456_789,
+    2_618_033_988,
+    61_314_159_265,
+    3_727_182_818_284,
+    90_001_414_213_562,
+];
+
+/// A kind of input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// `getrandom`, `/dev/urandom` and the processor's instructions.
+    Random,
+    /// The time of day.
+    WallClock,
+    /// The random bytes in the auxiliary vector.
+    AtRandom,
+    /// The time stamp counter.
+    TimeStamp,
+}
+
+impl Source {
+    const ALL: [Self; 4] = [Self::Random, Self::WallClock, Self::AtRandom, Self::TimeStamp];
+
+    fn ids(self) -> &'static [usize] {
+        match self {
+            Self::Random => &[source::RANDOM],
+            Self::WallClock => &source::WALL_CLOCKS,
+            Self::AtRandom => &[],
+            Self::TimeStamp => &[source::TIME_STAMP],
+        }
+    }
+
+    fn readings(self, inputs: &Inputs) -> Vec<Reading> {
+        let all = inputs.given.iter().flat_map(|given| &given.readings);
+        all.filter(|reading| self.ids().contains(&reading.source)).copied().collect()
+    }
+
+    /// Gives this source other values, apart from its first `kept` readings.
+    fn varied(self, mut inputs: Inputs, variant: usize, kept: usize) -> Inputs {
+        let shift = SHIFTS[variant];
+        if self == Self::AtRandom {
+            inputs.at_random = Some(format!("{:032x}", Rng::with_seed(shift).u128(..)));
+        }
+        let all = inputs.given.iter_mut().flat_map(|given| &mut given.readings);
+        for reading in all.filter(|reading| self.ids().contains(&reading.source)).skip(kept) {
+            let later = reading.value.wrapping_add(shift);
+            reading.value = if self == Self::Random { Rng::with_seed(later).u64(..) } else { later };
+        }
+        inputs
+    }
+}
+
+/// The input that decides a failure.
+#[derive(Debug)]
+pub struct ByInput {
+    /// Its kind.
+    pub source: Source,
+    /// The one reading in which the two runs differ, with its value in the failing and in the passing run.
+    pub reading: Option<(Visit, [u64; 2])>,
+    /// The next reading of the wall clock in the hunt's run, if a new second had begun by then, and soon.
+    pub next: Option<Visit>,
+}
+
+/// Returns the last run if all schedules give `verdict`.
+fn always(recorder: &mut Recorder<'_>, inputs: &Inputs, verdict: Verdict) -> Result<Option<Logged>, Stop> {
+    let mut last = None;
+    for steering in SCHEDULES {
+        if last.insert(recorder.log(steering, inputs, &[])?).verdict != verdict {
+            return Ok(None);
+        }
+    }
+    Ok(last)
+}
+
+fn verdict(recorder: &mut Recorder<'_>, inputs: &Inputs) -> Result<Verdict, Stop> {
+    Ok(recorder.log(Steering::Plain, inputs, &[])?.verdict)
+}
+
+fn all_varied(inputs: &Inputs, sources: &[Source], variant: usize) -> Inputs {
+    sources.iter().fold(inputs.clone(), |inputs, source| source.varied(inputs, variant, 0))
+}
+
+pub(super) fn explain(recorder: &mut Recorder<'_>) -> Result<Option<Box<Decided>>, Stop> {
+    let inputs = recorder.inputs_from(&Source::ALL.map(Source::ids).concat());
+    if verdict(recorder, &inputs)? != Verdict::Fails {
+        return Ok(None);
+    }
+    let Some(failing) = always(recorder, &inputs, Verdict::Fails)? else { return Ok(None) };
+    let mut sources = Source::ALL.to_vec();
+    sources.retain(|&source| source == Source::AtRandom || !source.readings(&inputs).is_empty());
+    for variant in 0..SHIFTS.len() {
+        if verdict(recorder, &all_varied(&inputs, &sources, variant))? != Verdict::Passes {
+            continue;
+        }
+        for &source in &sources {
+            let varied = source.varied(inputs.clone(), variant, 0);
+            let Some(passing) = always(recorder, &varied, Verdict::Passes)? else { continue };
+            // The program may have changed its files, so that all runs pass by now.
+            if verdict(recorder, &inputs)? != Verdict::Fails {
+                return Ok(None);
+            }
+            let narrowed = unless_stopped(narrow(recorder, &inputs, source, variant))?;
+            let decider = Decider::Input(ByInput { source, reading: None, next: None });
+            return Ok(Some(Box::new(narrowed.unwrap_or(Decided {
+                decider,
+                failing: failing.files,
+                passing: passing.files,
+            }))));
+        }
+        break;
+    }
+    Ok(None)
+}
+
+/// Bisects for the number of readings that must keep their values. The last of those decides.
+fn narrow(
+    recorder: &mut Recorder<'_>,
+    inputs: &Inputs,
+    source: Source,
+    variant: usize,
+) -> Result<Option<Decided>, Stop> {
+    const SECOND: u64 = 1_000_000_000;
+    let readings = source.readings(inputs);
+    if readings.is_empty() {
+        return Ok(None);
+    }
+    let keeping = |kept| source.varied(inputs.clone(), variant, kept);
+    let mut kept = 0..readings.len();
+    while kept.len() > 1 {
+        let middle = kept.start.midpoint(kept.end);
+        match verdict(recorder, &keeping(middle))? {
+            Verdict::Fails => kept.end = middle,
+            Verdict::Passes | Verdict::FailsDifferently => kept.start = middle,
+        }
+    }
+    let failing = recorder.log(Steering::Plain, &keeping(kept.end), &[])?;
+    let passing = recorder.log(Steering::Plain, &keeping(kept.start), &[])?;
+    if (failing.verdict, passing.verdict) != (Verdict::Fails, Verdict::Passes) {
+        return Ok(None);
+    }
+    let is_reading = |visit: &&Visit| visit.kind == Kind::Input && source.ids().contains(&(visit.object as usize));
+    let mut visits = failing.visits.iter().filter(is_reading).skip(kept.start).copied();
+    let value = readings[kept.start].value;
+    let reading = visits.next().zip(Some([value, source.readings(&keeping(0))[kept.start].value]));
+    let ends_second =
+        |&next: &u64| source == Source::WallClock && next / SECOND > value / SECOND && next - value < SECOND;
+    let next = readings.get(kept.end).map(|next| next.value).filter(ends_second).and(visits.next());
+    let decider = Decider::Input(ByInput { source, reading, next });
+    Ok(Some(Decided { decider, failing: failing.files, passing: passing.files }))
+}
+
+/// Whether the passing order of `pair` fails with other random bytes. Where each thread has its own generator, as in Go,
+/// another order only draws another number.
+pub(super) fn overrule_order(recorder: &mut Recorder<'_>, pair: &Pair) -> Result<bool, Stop> {
+    let inputs = recorder.inputs.clone();
+    for variant in 0..SHIFTS.len() {
+        recorder.inputs = all_varied(&inputs, &[Source::Random, Source::AtRandom, Source::TimeStamp], variant);
+        let mut verdict = || recorder.record(1, Schedule::Script(&pair.passing.thread_runs)).map(|it| it.verdict);
+        if verdict()? == Verdict::Fails && verdict()? == Verdict::Fails {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

@@ -1,0 +1,115 @@
+//! The visits of one run, without those of runners and compilers.
+
+use super::Variation;
+use fastrand::Rng;
+use relive_host::program_names;
+use relive_store::process_tree::{self, Member, Origin};
+use relive_trace::recording::Recording;
+use relive_trace::stalls::{Kind, Visit};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::path::Path;
+use std::time::Duration;
+
+/// The weight of a visit at the start of the run, where programs set themselves up. That at the end is one more.
+const FIRST_WEIGHT: f64 = 0.25;
+
+#[derive(Debug, Default)]
+pub(crate) struct Log {
+    pub(super) visits: Vec<Visit>,
+    /// The runners, compilers and linkers, unless the run has nothing else: then such a tool is under test.
+    pub(crate) tools: Vec<String>,
+    /// The time of the first visit of any process, and how much later the last one came.
+    pub(super) start_ns: u64,
+    pub(super) length_ns: u64,
+    /// What one process changes and another one uses.
+    pub(super) shared_objects: HashSet<u64>,
+    /// The number of visits to each place.
+    counts: HashMap<u64, u32>,
+}
+
+fn tools_among(members: &[Member]) -> Vec<String> {
+    use program_names::Kind::{GoTool, Tool};
+    let names: BTreeSet<String> = members.iter().map(Member::name).collect();
+    let is_tool = |name: &&String| Tool.includes(name) || names.contains("go") && GoTool.includes(name);
+    let tools: Vec<String> = names.iter().filter(is_tool).cloned().collect();
+    if tools.len() < names.len() { tools } else { Vec::new() }
+}
+
+fn shared_objects(visits: &[Visit]) -> HashSet<u64> {
+    let calls = || visits.iter().filter(|it| matches!(it.kind, Kind::Release | Kind::Acquire) && it.object != 0);
+    let changers: HashMap<u64, u32> =
+        calls().filter(|it| it.kind == Kind::Release).map(|it| (it.object, it.location.process)).collect();
+    let is_shared = |it: &&Visit| changers.get(&it.object).is_some_and(|&process| process != it.location.process);
+    calls().filter(is_shared).map(|it| it.object).collect()
+}
+
+/// Draws a key by which things with these weights can be sorted into a random order.
+pub(super) fn rank(random: &mut Rng, weight: f64) -> u64 {
+    // The least of several exponential variables is each one with a probability that follows its rate.
+    ((1.0 - random.f64()).ln().abs() / weight).to_bits()
+}
+
+impl Log {
+    pub(crate) fn new(mut visits: Vec<Visit>, trace: &Path) -> Self {
+        let members = Recording::open(trace).map(|it| process_tree::members(&it, trace)).unwrap_or_default();
+        let tools = tools_among(&members);
+        // A subshell does the work of a test.
+        let is_spared = |member: &&Member| tools.contains(&member.name()) && !matches!(member.origin, Origin::Fork(_));
+        let spared: HashSet<u32> = members.iter().filter(is_spared).map(|member| member.index).collect();
+        let start_ns = visits.first().map_or(0, |first| first.start_ns);
+        let length_ns = visits.last().map_or(0, |last| last.start_ns.saturating_sub(start_ns));
+        visits.retain(|visit| !spared.contains(&visit.location.process));
+        let mut counts = HashMap::new();
+        for visit in &visits {
+            *counts.entry(visit.place).or_default() += 1;
+        }
+        Self { shared_objects: shared_objects(&visits), visits, tools, start_ns, length_ns, counts }
+    }
+
+    pub(super) fn count(&self, visit: &Visit) -> f64 {
+        self.counts[&visit.place].into()
+    }
+
+    /// Draws a visit by its `weight`. All visits to a place together count as one, and late ones count more.
+    #[expect(clippy::cast_precision_loss, reason = "a weight need not be exact")]
+    pub(super) fn draw(&self, random: &mut Rng, weight: impl Fn(&Visit) -> f64) -> Option<&Visit> {
+        let lateness =
+            |visit: &Visit| visit.start_ns.saturating_sub(self.start_ns) as f64 / (self.length_ns + 1) as f64;
+        let weighted = self.visits.iter().map(|visit| (visit, weight(visit))).filter(|&(_, weight)| weight > 0.0);
+        let key = |&(visit, weight): &(&Visit, f64)| {
+            rank(random, weight * (FIRST_WEIGHT + lateness(visit)) / self.count(visit))
+        };
+        weighted.min_by_key(key).map(|(visit, _)| visit)
+    }
+
+    /// Draws one of `kinds` by its weight, and then a visit of that kind. A runtime has far more points than starts.
+    pub(super) fn draw_by_kind(
+        &self,
+        random: &mut Rng,
+        kinds: &[(Kind, f64)],
+        is_wanted: impl Fn(&Visit) -> bool,
+    ) -> Option<&Visit> {
+        let mut kinds = kinds.to_vec();
+        kinds.sort_by_cached_key(|&(_, weight)| rank(random, weight));
+        kinds
+            .into_iter()
+            .find_map(|(kind, _)| self.draw(random, |visit| (visit.kind == kind && is_wanted(visit)).into()))
+    }
+
+    /// The longest wait that has lasted until its limit.
+    pub(crate) fn longest_sleep(&self) -> Duration {
+        let expired = self.visits.iter().filter(|visit| visit.has_expired());
+        Duration::from_nanos(expired.map(|visit| visit.limit_ns).max().unwrap_or(0))
+    }
+
+    /// The variations for which the run has a call.
+    pub(crate) fn variations(&self) -> Vec<Variation> {
+        let all = [
+            (Variation::Reads, Kind::StreamRead),
+            (Variation::Folders, Kind::FolderRead),
+            (Variation::Clock, Kind::WallClock),
+        ];
+        let has = |kind| self.visits.iter().any(|visit| visit.kind == kind);
+        all.into_iter().filter(|&(_, kind)| has(kind)).map(|(variation, _)| variation).collect()
+    }
+}

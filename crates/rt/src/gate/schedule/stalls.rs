@@ -1,0 +1,233 @@
+//! Logs the visits of a hunt's run, and makes the stalls that its [file](relive_trace::stalls) plans.
+//!
+//! A stalled thread is like one that the kernel does not run: its handlers wait too. In the trace a stall is at most an
+//! ordinary context switch, so a replay needs none of this.
+
+pub(crate) mod calls;
+mod objects;
+pub(crate) mod variations;
+
+use super::queue::State::InKernel;
+use super::{policy, position, recording, script, slow_clocks, without_switch};
+use crate::state::control::{self, Mode};
+use crate::state::level::is_syscall_level;
+use crate::state::thread::Thread;
+use core::cell::Cell;
+use core::ptr::null_mut;
+use core::sync::atomic::Ordering::{Relaxed, Release};
+use core::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64};
+use relive_dbi::{Context, Gpr};
+use relive_sys::linux::clock::{self, Deadline};
+use relive_sys::linux::syscall;
+use relive_trace::schedule::Entry;
+use relive_trace::script::source;
+use relive_trace::stalls::{
+    Action, CHANGES_MAX, Change, Kind, Location, NEXT_WAKE_UP, PLACES, StallFile, VISITS_MAX, Visit,
+};
+
+const SECOND: u64 = 1_000_000_000;
+/// The stacks of threads and of goroutines end at a multiple of this.
+const STACK_ALIGNMENT: u64 = 2048;
+
+static FILE: AtomicPtr<StallFile> = AtomicPtr::new(null_mut());
+/// A bit for each signal for which the program has a handler.
+static HANDLED: AtomicU64 = AtomicU64::new(0);
+
+/// What a thread under the scheduler has yet to visit.
+#[derive(Debug)]
+pub(super) struct State {
+    /// The kind of the visit at its next stop.
+    pub(super) due: Cell<Option<Kind>>,
+    /// The system call whose return is a wake-up, and a hash of its code.
+    waiting_call: Cell<Option<(usize, u64)>>,
+    /// It has had no wake-up since its stall.
+    has_stalled: Cell<bool>,
+}
+
+impl State {
+    pub(super) const NEW: Self =
+        Self { due: Cell::new(None), waiting_call: Cell::new(None), has_stalled: Cell::new(false) };
+}
+
+#[inline]
+fn file() -> Option<&'static StallFile> {
+    // SAFETY: the pointer is null, or a mapping of that size which is never removed.
+    unsafe { FILE.load(Relaxed).as_ref() }
+}
+
+/// Whether this is a recording that logs its visits.
+#[inline]
+pub(crate) fn is_on() -> bool {
+    file().is_some() && control::mode() == Mode::Record
+}
+
+fn now(clock: usize) -> u64 {
+    slow_clocks::shown(clock, clock::now(clock))
+}
+
+/// A visit that the thread is making.
+#[derive(Debug)]
+pub(crate) struct Arrival {
+    visit: Visit,
+    /// Its index in the log.
+    index: Option<usize>,
+    /// The change that is planned for it, after the index of that.
+    planned: Option<(u64, Action)>,
+}
+
+/// Whether the log has room for this visit. It gets ever fewer of those to a hot place.
+fn is_logged(visit: &Visit) -> bool {
+    let first = match visit.kind {
+        Kind::Input => return visit.number < VISITS_MAX as u64 / 2,
+        Kind::Point => 8,
+        Kind::AfterWake | Kind::Woken | Kind::WallClock | Kind::OtherClock => 128,
+        _ => 1024,
+    };
+    visit.number.is_multiple_of((visit.number / first + 1).next_power_of_two())
+}
+
+fn location(thread: &Thread, call: Option<usize>) -> Location {
+    let ticket = recording::ticket(thread);
+    let count = match ticket {
+        Some(_) => thread.serial.progress().ticks().wrapping_sub(thread.serial.run_start.get()),
+        None => call.map_or(0, calls::count),
+    };
+    let call = call.map(|number| number as u64);
+    Location { process: control::process(), thread: thread.index.get(), ticket, count, call, ip: 0 }
+}
+
+impl Arrival {
+    /// Counts and logs `visit`. `code` tells the thread's places of that kind apart.
+    fn new(thread: &Thread, code: u64, mut visit: Visit) -> Option<Self> {
+        let file = file()?;
+        let state = &thread.serial.recording;
+        // Go gives the same work to another thread in each run.
+        let has_own_places = thread.serial.is_on() && !is_syscall_level();
+        let key = if has_own_places { state.script.key.get() } else { script::process_key() };
+        visit.place = script::mix(script::mix(key, visit.kind as u64), code);
+        visit.number = file.counts[visit.place as usize % PLACES].fetch_add(1, Relaxed).into();
+        let follows_stall = visit.kind == Kind::Woken && state.stalls.has_stalled.take();
+        let changes =
+            file.changes.iter().map_while(|words| Change::decode(words.each_ref().map(|it| it.load(Relaxed))));
+        let is_here = |change: &Change| {
+            (change.place, change.number) == (visit.place, visit.number)
+                || follows_stall && change.place == NEXT_WAKE_UP
+        };
+        let planned = (0..).zip(changes).find(|(_, change)| is_here(change)).map(|(index, it)| (index, it.action));
+        let mut arrival = Self { visit, index: None, planned };
+        if planned.is_some() || is_logged(&visit) {
+            arrival.visit.start_ns = now(source::MONOTONIC);
+            let next = file.log_length.fetch_add(1, Relaxed) as usize;
+            // A change takes the place of another visit in a full log.
+            arrival.index =
+                Some(planned.map_or(next, |(index, _)| next.min(VISITS_MAX - CHANGES_MAX + index as usize)));
+            arrival.write();
+        }
+        Some(arrival)
+    }
+
+    fn write(&self) {
+        let Some(words) = self.index.and_then(|index| file()?.log.get(index)) else { return };
+        words.iter().zip(self.visit.encode()).for_each(|(word, value)| word.store(value, Release));
+    }
+
+    /// Logs the end of a wait.
+    pub(crate) fn end(mut self) {
+        self.visit.end_ns = now(source::MONOTONIC);
+        self.write();
+    }
+}
+
+/// A stall that has begun. It is logged already, because the process may not outlive it.
+struct Stall {
+    end: Deadline,
+    is_scheduled: bool,
+}
+
+impl Stall {
+    /// Makes the visit, and returns the stall that is planned for it.
+    fn at(thread: &Thread, code: u64, visit: Visit) -> Option<Self> {
+        let mut arrival = Arrival::new(thread, code, visit)?;
+        let (index, action) = arrival.planned?;
+        let length_ns = match action {
+            Action::Stall(length_ns) => length_ns,
+            Action::EndSecond(most_ns) => {
+                let left_ns = SECOND - now(source::REALTIME) % SECOND + super::inputs::COARSE_NS;
+                (left_ns <= most_ns).then_some(left_ns)?
+            }
+            Action::ShortRead(_) | Action::Reorder(_) => return None,
+        };
+        arrival.visit.change = Some(index);
+        arrival.visit.end_ns = arrival.visit.start_ns.saturating_add(length_ns);
+        arrival.write();
+        thread.serial.recording.stalls.has_stalled.set(index == 0);
+        let real_ns = slow_clocks::real_length(length_ns);
+        policy::chaos().stalled_until_ns.fetch_max(clock::monotonic_ns().saturating_add(real_ns), Relaxed);
+        Some(Self { end: Deadline::after(real_ns), is_scheduled: thread.serial.is_on() })
+    }
+
+    /// Whether the translator keeps a signal back on which the kernel would act at once.
+    fn is_killed(&self) -> bool {
+        // SAFETY: a thread under the scheduler is translated, and sleeps natively.
+        let signal = if self.is_scheduled { unsafe { relive_dbi::deferred_signal() } } else { None };
+        signal.is_some_and(|signal| HANDLED.load(Relaxed) & 1u64.rotate_left(signal) == 0)
+    }
+
+    /// A thread under the scheduler must call this natively.
+    fn sleep(&self) {
+        let never = AtomicU32::new(0);
+        while let left_ns @ 1.. = self.end.nanoseconds_left()
+            && !self.is_killed()
+        {
+            clock::futex_wait(&never, 0, Some(left_ns));
+        }
+    }
+
+    /// Sleeps where a replay could make no context switch, so the other threads of the process wait too.
+    fn hold_process(&self) {
+        without_switch(|| self.sleep());
+    }
+
+    /// Sleeps between two runs of the thread.
+    fn let_others_run(&self, thread: &Thread, entry: Entry) {
+        recording::suspend(thread, entry, InKernel, |_| {});
+        self.sleep();
+        recording::continue_or_resume(thread, None);
+    }
+}
+
+/// Called when the program sets a signal's action.
+pub(super) fn note_action(signal: u32, has_handler: bool) {
+    HANDLED.fetch_and(!1u64.rotate_left(signal), Relaxed);
+    HANDLED.fetch_or(u64::from(has_handler).rotate_left(signal), Relaxed);
+}
+
+/// Maps the file at the start of a recorded program. If that fails, the process has no stalls.
+pub(super) fn open() {
+    if let Some(file) = script::map(&policy::chaos().stalls_path) {
+        FILE.store(file, Relaxed);
+    } else {
+        // The runs of a hunt share their translations only if all later mappings have the same addresses.
+        syscall::mmap(size_of::<StallFile>(), syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);
+    }
+}
+
+/// Called before the first instruction of a program, or of a fork child.
+pub(super) fn process_starts(thread: &Thread) {
+    if !is_on() {
+        return;
+    }
+    calls::reset_counts();
+    let visit = Visit { kind: Kind::Start, location: location(thread, None), ..Visit::default() };
+    Stall::at(thread, 0, visit).inspect(Stall::hold_process);
+}
+
+/// Called at a stop at which the thread may be preempted.
+pub(super) fn at_point(thread: &Thread, context: &Context, kind: Kind) {
+    let depth = context.general[usize::from(Gpr::RSP.number())] % STACK_ALIGNMENT;
+    let visit = Visit { kind, location: Location { ip: context.ip, ..location(thread, None) }, ..Visit::default() };
+    if let Some(stall) = Stall::at(thread, script::mix(context.ip, depth), visit) {
+        script::preempts(thread, context.ip, None);
+        stall.let_others_run(thread, Entry::Preempt(position(thread), context.ip));
+    }
+}
