@@ -32,6 +32,9 @@ const SAVING_TICKS: u64 = 1 << 17;
 /// After this many slices without a new thread, some ends of slices let a random thread run. Lowered priorities keep one
 /// order for ever, in which a thread may never find the work that it polls for.
 const ORDERED_SLICES: u64 = 64;
+/// Taking turns keeps one order too. It changes later and more rarely, so that it stays nearly fair.
+const ORDERED_TURNS: u64 = 256;
+const TURNS_PER_RANDOM_TURN: u64 = 8;
 
 /// Names a strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -250,11 +253,13 @@ impl Policy {
     pub fn at_slice_end(&mut self) -> Planned {
         self.budget.leave_point();
         self.slices_ended += 1;
-        let has_own_order = matches!(
-            self.strategy,
-            AnyStrategy::RoundRobin(_) | AnyStrategy::Driven(_) | AnyStrategy::Scripted(_) | AnyStrategy::RaceOrder(_)
-        );
-        self.chooses_at_random = !has_own_order && self.slices_ended > ORDERED_SLICES && self.random.one_in(2);
+        self.chooses_at_random = match self.strategy {
+            AnyStrategy::Driven(_) | AnyStrategy::Scripted(_) | AnyStrategy::RaceOrder(_) => false,
+            AnyStrategy::RoundRobin(_) => {
+                self.slices_ended > ORDERED_TURNS && self.random.one_in(TURNS_PER_RANDOM_TURN)
+            }
+            _ => self.slices_ended > ORDERED_SLICES && self.random.one_in(2),
+        };
         self.strategy.get().slice_ended();
         Planned::new(Decision::Yield, 1 + self.random.below(STEPS_AFTER_SLICE_MAX))
     }

@@ -208,3 +208,19 @@ fn the_threads_after_a_hot_loop_get_the_decisions_of_a_run_without_it() {
     };
     assert_eq!(decisions(5000), decisions(0));
 }
+
+#[test]
+fn busy_threads_that_take_turns_do_not_keep_their_order_for_ever() {
+    let mut policy = Policy::new(parameters(Kind::RoundRobin, 1));
+    let mut threads = [0, 1, 2, 3, 4, 5].map(|index| crate::Candidate { index, arrival: index.into(), priority: 0 });
+    let mut has_followed_first = [false; 6];
+    let mut running = 0;
+    for arrival in 6..5000 {
+        policy.at_slice_end();
+        threads[running].arrival = arrival;
+        let next = policy.choose(&threads.into_iter()).unwrap() as usize;
+        has_followed_first[next] |= running == 0;
+        running = next;
+    }
+    assert_eq!(has_followed_first[1..], [true; 5]);
+}
