@@ -9,7 +9,7 @@ use super::trials::{Files, Stop};
 use super::{Found, HuntError, HuntOptions, Summary};
 pub use changes::ByChanges;
 pub use inputs::{ByInput, Source};
-use relive_trace::stalls::Action;
+use relive_trace::stalls::Kind;
 use std::time::Instant;
 
 /// What decides a failure, if that is not the schedule.
@@ -53,8 +53,8 @@ fn search(recorder: &mut Recorder<'_>, summary: &Summary) -> Result<Shrunk, Stop
     let made = &recorder.found.made;
     let can_pass = summary.passed > 0;
     // A stall of the same length would end a second only by luck.
-    let has_ended_second = made.iter().any(|made| matches!(made.change.action, Action::EndSecond(_)));
-    if has_ended_second && let Some(decided) = inputs::explain(recorder)? {
+    let may_have_ended_second = made.iter().any(|made| made.visit.kind == Kind::WallClock);
+    if may_have_ended_second && let Some(decided) = inputs::explain(recorder)? {
         return Ok(Shrunk::Decided(decided));
     }
     if let Some(decided) = changes::explain(recorder, made)? {
@@ -62,7 +62,7 @@ fn search(recorder: &mut Recorder<'_>, summary: &Summary) -> Result<Shrunk, Stop
         let pair = if is_preemption { unless_stopped(as_preemption(recorder))? } else { None };
         return Ok(pair.map_or(Shrunk::Decided(decided), Shrunk::Pair));
     }
-    if !has_ended_second && let Some(decided) = inputs::explain(recorder)? {
+    if !may_have_ended_second && let Some(decided) = inputs::explain(recorder)? {
         return Ok(Shrunk::Decided(decided));
     }
     if made.iter().any(|made| made.visit.location.ticket.is_some())
