@@ -220,6 +220,13 @@ fn is_accessor(frame: &Frame) -> bool {
 
 /// The frame that a step shows. The line of an accessor is the same for all its callers, and so says nothing.
 fn outside_accessors(frames: &[Frame]) -> Option<&Frame> {
+    let frames = match frames {
+        // A stub of the linker has no line.
+        [stub, caller, ..] if stub.line.is_none() && caller.line.is_some() && stub.module == caller.module => {
+            &frames[1..]
+        }
+        _ => frames,
+    };
     frames.iter().find(|frame| !is_accessor(frame)).filter(|frame| frame.line.is_some()).or(frames.first())
 }
 
@@ -227,4 +234,13 @@ fn outside_accessors(frames: &[Frame]) -> Option<&Frame> {
 fn value(bits: u64, size: u64) -> String {
     let number = if size == 4 { i64::from(bits as i32) } else { bits.cast_signed() };
     if (-1 << 20..1 << 24).contains(&number) { number.to_string() } else { format!("{bits:#x}") }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_step_in_a_stub_of_the_linker_has_the_line_of_its_caller() {
+        let frames = [None, Some(22)].map(|line| super::Frame { line, ..super::Frame::default() });
+        assert_eq!(super::outside_accessors(&frames).unwrap().line, Some(22));
+    }
 }
