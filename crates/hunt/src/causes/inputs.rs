@@ -57,7 +57,7 @@ impl Source {
         all.filter(|reading| self.ids().contains(&reading.source)).copied().collect()
     }
 
-    /// Gives this source other values, apart from its first `kept` readings.
+    /// Gives this source other values, except for its first `kept` readings.
     fn varied(self, mut inputs: Inputs, variant: usize, kept: usize) -> Inputs {
         let shift = SHIFTS[variant];
         if self == Self::AtRandom {

@@ -81,9 +81,9 @@ pub enum Steering {
     Seed,
     /// The threads take turns, as in an ordinary serial recording.
     Plain,
-    /// The same, apart from the stalls in [`Plan::stalls`].
+    /// The same, with the stalls in [`Plan::stalls`].
     Stalls,
-    /// The same, apart from what `hunt --vary` changes.
+    /// The same, with a variation of `hunt --vary`.
     Variation,
     /// Another seed.
     OtherSeed(u64),

@@ -1,6 +1,6 @@
 //! Context switches in a recording: a thread ends its run, waits until it is the holder again, and logs both.
 //!
-//! Apart from the requests, everything here runs natively in a hook of the translator.
+//! Except for the requests, everything here runs natively in a hook of the translator.
 
 mod deciding;
 mod requests;
