@@ -2,15 +2,20 @@
 
 mod changes;
 mod inputs;
+mod provoke;
 
+use super::own_cost::depends_on_time;
 use super::recorder::Recorder;
 use super::shrink::{Pair, Shrunk, shrink, shrink_another};
 use super::trials::{Files, Stop};
-use super::{Found, HuntError, HuntOptions, Summary};
+use super::{Failure, Found, HuntError, HuntOptions, Summary};
 pub use changes::ByChanges;
 pub use inputs::{ByInput, Source};
 use relive_trace::stalls::Kind;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// One stall is easier to understand than more preemptions than this.
+const CLEAR_PREEMPTIONS: usize = 3;
 
 /// What decides a failure, if that is not the schedule.
 #[derive(Debug)]
@@ -62,6 +67,12 @@ fn search(recorder: &mut Recorder<'_>, summary: &Summary) -> Result<Shrunk, Stop
         let pair = if is_preemption { unless_stopped(as_preemption(recorder))? } else { None };
         return Ok(pair.map_or(Shrunk::Decided(decided), Shrunk::Pair));
     }
+    if !can_pass
+        && may_be_too_slow(recorder.found)
+        && let Some(decided) = provoke::under_slow_clocks(recorder)?
+    {
+        return Ok(Shrunk::Decided(decided));
+    }
     if !may_have_ended_second && let Some(decided) = inputs::explain(recorder)? {
         return Ok(Shrunk::Decided(decided));
     }
@@ -71,18 +82,28 @@ fn search(recorder: &mut Recorder<'_>, summary: &Summary) -> Result<Shrunk, Stop
         return Ok(Shrunk::Pair(pair));
     }
     match shrink(recorder, can_pass)? {
+        // So many preemptions may only have used up time.
+        Shrunk::Pair(pair) if pair.preemptions() > CLEAR_PREEMPTIONS && !pair.needs_buffering => {
+            Ok(unless_stopped(provoke::by_stalls(recorder))?.map_or(Shrunk::Pair(pair), Shrunk::Decided))
+        }
         Shrunk::Pair(pair) => {
             let depends_on_random = pair.preemptions() == 0 && unless_stopped(inputs::overrule_order(recorder, &pair))?;
             Ok(Shrunk::Pair(Pair { depends_on_random, ..pair }))
         }
         // The machine itself may have stalled the failed run.
-        other => Ok(unless_stopped(changes::provoke(recorder))?.map_or(other, Shrunk::Decided)),
+        other => Ok(unless_stopped(provoke::by_stalls(recorder))?.map_or(other, Shrunk::Decided)),
     }
+}
+
+/// Whether slower clocks could save the run, without making it much longer.
+fn may_be_too_slow(found: &Found) -> bool {
+    let sleeps_little = Duration::from_micros(found.chaos.cpu_us.unwrap_or(0)) > found.elapsed / 2;
+    matches!(found.failure, Failure::Ended(_)) && sleeps_little && depends_on_time(&found.trace)
 }
 
 /// Explains the failure of a stalled run by preemptions, if that can be done.
 fn as_preemption(recorder: &mut Recorder<'_>) -> Result<Option<Pair>, Stop> {
-    let has_preemptions = |pair: &Pair| pair.preemptions() > 0;
+    let has_preemptions = |pair: &Pair| (1..=CLEAR_PREEMPTIONS).contains(&pair.preemptions());
     if recorder.found.made.iter().all(|made| made.visit.location.ip != 0)
         && let Shrunk::Pair(pair) = shrink(recorder, true)?
         && has_preemptions(&pair)

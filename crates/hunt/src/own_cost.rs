@@ -66,17 +66,22 @@ pub(super) struct Trials<'a> {
     pub(super) blocked: &'a BlockedSignals,
 }
 
-fn has_hint(output: &Path) -> io::Result<bool> {
+/// The last bytes of a run's `output`.
+pub(super) fn end_of(output: &Path) -> io::Result<Vec<u8>> {
     let mut file = File::open(output)?;
     file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(OUTPUT_BYTES)))?;
     let mut bytes = Vec::new();
     file.take(OUTPUT_BYTES).read_to_end(&mut bytes)?;
-    bytes.make_ascii_lowercase();
+    Ok(bytes)
+}
+
+fn has_hint(output: &Path) -> io::Result<bool> {
+    let bytes = end_of(output)?.to_ascii_lowercase();
     Ok(HINTS.iter().any(|hint| memchr::memmem::find(&bytes, hint.as_bytes()).is_some()))
 }
 
 /// Whether a process has read a clock, started a timer, or made a call that can have a time limit.
-fn depends_on_time(trace: &Path) -> bool {
+pub(super) fn depends_on_time(trace: &Path) -> bool {
     let is_of_time = |number: usize| {
         CALLS_OF_TIME.contains(&number) || relive_calls::find(number).is_some_and(|row| row.timeout.is_some())
     };

@@ -21,6 +21,9 @@ const OVERTIME_MARGIN: Duration = Duration::from_secs(1);
 const DELAY_MIN: Duration = Duration::from_millis(20);
 /// One run in this many may have stalls or a variation. It uses up no seed either.
 const RUNS_PER_STALLED_RUN: u64 = 3;
+/// If a plain run takes this long, all runs but one in that many may have them. Such a run mostly sleeps, or starts a runtime
+/// on which the other strategies spend their switches.
+const LONG_RUN: Duration = Duration::from_millis(500);
 /// Stalls may take half as long as the rest of the hunt, plus this.
 const STALLS_MARGIN: Duration = Duration::from_secs(2);
 /// A visit gets this many tries for each aim, and one more after so many runs.
@@ -58,7 +61,9 @@ impl Planner {
 
     /// Learns from a run that has passed.
     pub(super) fn learn(&mut self, job: &Job, summary: &mut Summary) -> io::Result<()> {
-        let stalled: Duration = job.made()?.iter().filter_map(super::Made::stall).sum();
+        let made = job.made()?;
+        log::debug!("run {} has passed after {:?}, with {} changes", job.run, job.elapsed(), made.len());
+        let stalled: Duration = made.iter().filter_map(super::Made::stall).sum();
         summary.longest_stall = summary.longest_stall.max(stalled);
         let stalled = stalled * job.plan.clock_divisor.unwrap_or(1);
         let running = job.elapsed().saturating_sub(stalled);
@@ -81,8 +86,10 @@ impl Planner {
     }
 
     fn next_changes(&mut self, options: &HuntOptions<'_>) -> Option<Planned> {
-        if !self.runs.is_multiple_of(RUNS_PER_STALLED_RUN) || self.time_stalled > self.time_running / 2 + STALLS_MARGIN
-        {
+        let is_long = self.longest_plain_run > Some(LONG_RUN);
+        let turn = self.runs % RUNS_PER_STALLED_RUN;
+        let has_turn = if is_long { turn != 1 } else { turn == 0 };
+        if !has_turn || self.time_stalled > self.time_running / 2 + STALLS_MARGIN {
             return None;
         }
         self.stalls.next(options.max_stall, options.variations, TRIES + self.runs / RUNS_PER_FURTHER_TRY)

@@ -62,7 +62,7 @@ pub(super) struct Recorder<'a> {
     pub(super) found: &'a Found,
     signature: Signature,
     /// What is the same in all trials.
-    plan: Plan,
+    pub(super) plan: Plan,
     /// Those of the trials that shrink a schedule.
     pub(super) inputs: Inputs,
     timeout: Duration,
@@ -116,7 +116,11 @@ impl<'a> Recorder<'a> {
     /// Makes a trial that logs its visits.
     pub(super) fn log(&mut self, steering: Steering, inputs: &Inputs, changes: &[Change]) -> Result<Logged, Stop> {
         let (verdict, job) = self.run(Plan { steering, ..self.plan.clone() }, inputs, &[], Some(changes.to_vec()))?;
-        log::debug!("a trial with {steering:?} and {changes:?}: {verdict:?}");
+        log::debug!(
+            "a trial with {steering:?} and {} changes, first {:?}: {verdict:?}",
+            changes.len(),
+            changes.first()
+        );
         Ok(Logged { verdict, visits: job.visits()?, files: Files(Some(job.files.clone())) })
     }
 

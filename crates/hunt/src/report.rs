@@ -13,6 +13,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 /// The most functions that are shown of the reader of random bytes.
 const CALLERS_MAX: usize = 6;
+/// More stalls than this are only counted.
+const CHANGES_SHOWN: usize = 2;
 const GOROUTINES_MAX: usize = 4;
 const SECONDS_PER_DAY: u64 = 86_400;
 
@@ -42,6 +44,14 @@ pub fn describe(made: &Made) -> String {
     }
 }
 
+/// One phrase for all that a run has had.
+pub fn describe_all(made: &[Made]) -> String {
+    if made.len() > CHANGES_SHOWN {
+        return format!("{} stalls of {} in all", made.len(), length(made.iter().filter_map(Made::stall).sum()));
+    }
+    made.iter().map(describe).collect::<Vec<_>>().join(" and ")
+}
+
 /// The verdict, and the first sentence of the report.
 pub fn headline(decider: &Decider) -> (&'static str, String) {
     let (verdict, condition) = match decider {
@@ -51,8 +61,13 @@ pub fn headline(decider: &Decider) -> (&'static str, String) {
             }
             Action::Reorder(_) => ("depends-on-variation", "if a folder lists its entries in another order".into()),
             Action::Stall(length_ns) | Action::EndSecond(length_ns) => {
-                let held_up =
-                    format!("if one of its threads is held up for {}", length(Duration::from_nanos(length_ns)));
+                let time = match &changes.made[..] {
+                    [_] => format!("for {}", length(Duration::from_nanos(length_ns))),
+                    all => {
+                        format!("{} times, for {} in all", all.len(), length(all.iter().filter_map(Made::stall).sum()))
+                    }
+                };
+                let held_up = format!("if one of its threads is held up {time}");
                 let condition = match (changes.wait, changes.overtaking) {
                     (Some(_), _) => format!("{held_up}, longer than another one waits"),
                     (None, Some(_)) => "if two of its processes make their calls in the other order".to_owned(),
@@ -172,8 +187,21 @@ impl Report<'_> {
         value
     }
 
+    /// Says where the first and the last of `all` were.
+    pub fn places(&self, all: &[Made]) -> Vec<Value> {
+        let Some((first, further)) = all.split_first() else { return Vec::new() };
+        let mut made = vec![self.change(first)];
+        if let Some((last, between)) = further.split_last() {
+            if !between.is_empty() {
+                self.line(format!("then it had {}", describe_all(between)));
+            }
+            made.push(self.change(last));
+        }
+        made
+    }
+
     fn changes(&self, changes: &ByChanges) -> Value {
-        let made: Value = changes.made.iter().map(|made| self.change(made)).collect();
+        let made = self.places(&changes.made);
         let wait = changes.wait.map(|wait| {
             let limit = Duration::from_nanos(wait.limit_ns);
             let mut value = self.say("meanwhile ", &wait, &format!("stopped waiting after {}", length(limit)));

@@ -116,7 +116,7 @@ impl Stalls {
             for key in keys(planned.changes[0]) {
                 *self.tries.entry(key).or_default() += u64::from(counts);
             }
-            ::log::debug!("planned for {aim:?}: {:?}", planned.changes);
+            ::log::debug!("planned {} changes for {aim:?}, first {:?}", planned.changes.len(), planned.changes[0]);
             return Some(planned);
         }
         None

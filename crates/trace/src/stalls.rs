@@ -5,15 +5,17 @@
 use core::sync::atomic::{AtomicU32, AtomicU64};
 
 /// The most changes of a run.
-pub const CHANGES_MAX: usize = 4;
+pub const CHANGES_MAX: usize = 32;
 /// The most visits of a log.
 pub const VISITS_MAX: usize = 1 << 17;
 /// Places whose hashes are equal modulo this share their count of visits.
-pub const PLACES: usize = 1 << 17;
+pub const PLACES: usize = 1 << 16;
 /// The number of words in a [`Visit`].
 pub const VISIT_WORDS: usize = 15;
-/// As the place of a [`Change`]: the next wake-up of the thread that has had a stall.
+/// As the place of a [`Change`]: the next wake-up of the thread that has had the previous change.
 pub const NEXT_WAKE_UP: u64 = 1;
+/// The same for that thread's next [interaction](Kind::is_interaction).
+pub const NEXT_INTERACTION: u64 = 2;
 
 /// The layout of the file.
 #[derive(Debug)]
@@ -25,8 +27,8 @@ pub struct StallFile {
     pub log_length: AtomicU64,
     /// The [`Visit`]s of all processes, in the order in which they began.
     pub log: [[AtomicU64; VISIT_WORDS]; VISITS_MAX],
-    /// How often each place has been visited.
-    pub counts: [AtomicU32; PLACES],
+    /// How often each place has been visited. Points have the second table, because a runtime has so many.
+    pub counts: [[AtomicU32; PLACES]; 2],
 }
 
 /// What a [`Change`] does.
@@ -123,6 +125,11 @@ impl Kind {
         Self::StreamRead,
         Self::FolderRead,
     ];
+
+    /// Whether the thread starts to act on another one's work here, or gives work to another one.
+    pub fn is_interaction(self) -> bool {
+        matches!(self, Self::Start | Self::AfterWake | Self::Woken | Self::Release)
+    }
 }
 
 /// How a replay of the same run finds a visit.

@@ -1,4 +1,5 @@
 // Correct uses of signals between two processes, which no stall may break. The argument selects one.
+#define _GNU_SOURCE
 #include <assert.h>
 #include <poll.h>
 #include <pthread.h>
@@ -41,7 +42,7 @@ static void child(const char *name) {
     // Only the handler ends this wait.
     if (!strcmp(name, "polled"))
         while (poll(&(struct pollfd){.fd = own[0], .events = POLLIN}, 1, -1) != 1) {}
-    await(strcmp(name, "handled") ? own : down);
+    await(strncmp(name, "handled", 7) ? own : down);
     _exit(!has_signal);
 }
 
@@ -56,7 +57,9 @@ int main(int argc, char **argv) {
         for (; !waitpid(pid, &status, WNOHANG); usleep(500)) kill(pid, SIGUSR1);
         return status != 0;
     }
-    kill(pid, is_killed ? SIGTERM : SIGUSR1);
+    if (!strcmp(argv[argc - 1], "handled-sigqueue")) sigqueue(pid, SIGUSR1, (union sigval){0});
+    else if (!strcmp(argv[argc - 1], "handled-tgkill")) tgkill(pid, pid, SIGUSR1);
+    else kill(pid, is_killed ? SIGTERM : SIGUSR1);
     if (!is_killed) tell(down);
     wait(&status);
     assert(status == (is_killed ? SIGTERM : 0));

@@ -171,6 +171,9 @@ pub(super) fn run(options: &HuntArgs) -> Result<u8> {
     if !options.vary.is_empty() && Launcher::of(&program)?.is_some() {
         bail!("hunt in an MPI job: --vary needs the serial level; leave it out");
     }
+    if options.max_stall.is_zero() && options.vary.iter().any(|word| word == "clock") {
+        bail!("hunt: --vary clock ends a day during a stall; leave out --max-stall 0");
+    }
     let is_unseen = program.lacks_glibc().is_some() || program.obstacle_to_environment(false).is_some();
     if options.races && (is_unseen || options.level.as_deref() == Some("syscall")) {
         bail!(

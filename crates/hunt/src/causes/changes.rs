@@ -2,15 +2,15 @@
 
 use super::{Decided, Decider, unless_stopped};
 use crate::recorder::{Inputs, Logged, Recorder};
-use crate::stalls::{self, Log, Made, Stalls};
+use crate::stalls::{self, Made};
 use crate::trials::{Stop, Verdict};
 use relive_session::record::Steering;
 use relive_trace::script::source;
-use relive_trace::stalls::{Action, Change, Kind, Visit};
+use relive_trace::stalls::{Action, Change, Kind, NEXT_INTERACTION, Visit};
 use std::time::Duration;
 
 /// Of up to `ROUNDS` trials with the changes and as many without, `LEAD` more of the former must fail.
-const ROUNDS: i32 = 6;
+pub(super) const ROUNDS: i32 = 6;
 const LEAD: i32 = 4;
 /// A failure may need luck too. It gets this many rounds, if no trial without the changes fails, and if the hunt has shown
 /// by so many passing runs that it is rare.
@@ -28,8 +28,6 @@ const POLLS_MIN: usize = 3;
 const PREEMPTION_TIME: Duration = Duration::from_millis(50);
 /// Not every run makes the same visits, so a trial gets this many runs to reach its changes.
 const ATTEMPTS: u32 = 3;
-/// The most plans that are tried for a failure that came without a stall.
-const PLANS_MAX: usize = 30;
 
 /// The stalls or the variation that a failure needs. All visits are those of the failing run.
 #[derive(Debug)]
@@ -72,18 +70,19 @@ struct Search<'a, 'b> {
     shorter: Option<(u64, Logged)>,
 }
 
-/// Makes a trial. It counts as failing only if it has had all the changes.
-fn trial(recorder: &mut Recorder<'_>, inputs: &Inputs, changes: &[Change]) -> Result<Logged, Stop> {
+/// Makes a trial. It counts as failing only if it has had all the changes, or the start of a series.
+pub(super) fn trial(recorder: &mut Recorder<'_>, inputs: &Inputs, changes: &[Change]) -> Result<Logged, Stop> {
     let steering = match changes {
         [] => Steering::Plain,
         _ if stalls::total(changes).is_zero() => Steering::Variation,
         _ => Steering::Stalls,
     };
+    let needed = changes.iter().filter(|change| change.place != NEXT_INTERACTION).count();
     let mut attempts_left = ATTEMPTS;
     loop {
         let logged = recorder.log(steering, inputs, changes)?;
         attempts_left -= 1;
-        if Made::among(&logged.visits, changes).len() >= changes.len() {
+        if Made::among(&logged.visits, changes).len() >= needed {
             return Ok(logged);
         } else if attempts_left == 0 {
             return Ok(Logged { verdict: Verdict::FailsDifferently, ..logged });
@@ -92,7 +91,7 @@ fn trial(recorder: &mut Recorder<'_>, inputs: &Inputs, changes: &[Change]) -> Re
 }
 
 /// A failing run with the changes, and a passing one without.
-struct Confirmed {
+pub(super) struct Confirmed {
     failing: Logged,
     unchanged: Logged,
     needs_luck: bool,
@@ -101,7 +100,11 @@ struct Confirmed {
 }
 
 /// Finds out whether the `changes` make the difference.
-fn confirm(recorder: &mut Recorder<'_>, inputs: &Inputs, changes: &[Change]) -> Result<Option<Confirmed>, Stop> {
+pub(super) fn confirm(
+    recorder: &mut Recorder<'_>,
+    inputs: &Inputs,
+    changes: &[Change],
+) -> Result<Option<Confirmed>, Stop> {
     let mut confirmed = None;
     let mut lead = 0;
     let mut fails_anyway = false;
@@ -146,37 +149,6 @@ pub(super) fn explain(recorder: &mut Recorder<'_>, made: &[Made]) -> Result<Opti
     Ok(Some(Box::new(search.finish(needs_luck))))
 }
 
-/// Looks for a stall that brings about the same failure.
-pub(super) fn provoke(recorder: &mut Recorder<'_>) -> Result<Option<Box<Decided>>, Stop> {
-    let inputs = recorder.inputs_from(&[source::RANDOM]);
-    let mut plain = trial(recorder, &inputs, &[])?;
-    for _ in 1..ROUNDS {
-        if plain.verdict != Verdict::Passes {
-            plain = trial(recorder, &inputs, &[])?;
-        }
-    }
-    if plain.verdict != Verdict::Passes {
-        return Ok(None);
-    }
-    let mut stalls = Stalls::new(recorder.options.seed, Log::new(plain.visits, &plain.files.paths().trace()));
-    let mut attempts_left = ROUNDS;
-    for _ in 0..PLANS_MAX {
-        let Some(planned) = stalls.next(recorder.options.max_stall, &[], 2) else { continue };
-        let logged = trial(recorder, &inputs, &planned.changes)?;
-        if logged.verdict == Verdict::Fails {
-            // Among so many plans, one confirmation could be luck.
-            let is_likely = confirm(recorder, &inputs, &planned.changes)?.is_some();
-            let decided =
-                if is_likely { explain(recorder, &Made::among(&logged.visits, &planned.changes))? } else { None };
-            attempts_left -= 1;
-            if decided.is_some() || attempts_left == 0 {
-                return Ok(decided);
-            }
-        }
-    }
-    Ok(None)
-}
-
 /// The index of the visit in `visits` that `other` is in another run.
 fn index_of(visits: &[Visit], other: &Visit) -> Option<usize> {
     visits.iter().position(|visit| (visit.place, visit.number) == (other.place, other.number))
@@ -189,9 +161,9 @@ impl Search<'_, '_> {
 
     /// Takes `changes` in place of the present ones if they fail too. Otherwise returns their run. The verdict
     /// `doubted` may be luck, so a second trial has the last word.
-    fn replace(&mut self, changes: Vec<Change>, doubted: Verdict) -> Result<Option<Logged>, Stop> {
+    fn replace(&mut self, changes: Vec<Change>, doubted: Option<Verdict>) -> Result<Option<Logged>, Stop> {
         let mut logged = trial(self.recorder, &self.inputs, &changes)?;
-        if logged.verdict == doubted {
+        if Some(logged.verdict) == doubted {
             logged = trial(self.recorder, &self.inputs, &changes)?;
         }
         if logged.verdict != Verdict::Fails {
@@ -203,15 +175,56 @@ impl Search<'_, '_> {
     }
 
     fn refine(&mut self, fails_anyway: bool) -> Result<(), Stop> {
-        if let [first, last] = self.changes[..] {
-            self.replace(vec![Change { action: last.action, ..first }], Verdict::Fails)?;
-        }
+        let doubted = fails_anyway.then_some(Verdict::Fails);
+        self.cut_series(doubted)?;
+        self.merge()?;
         if let [only] = self.made()[..]
             && only.stall().is_some()
         {
             self.postpone(&only)?;
         }
         self.shorten(if fails_anyway { Verdict::Fails } else { Verdict::Passes })
+    }
+
+    /// Bisects for the last stall of a series that the failure needs, and then for the first.
+    fn cut_series(&mut self, doubted: Option<Verdict>) -> Result<(), Stop> {
+        if self.changes.iter().all(|change| change.place != NEXT_INTERACTION) {
+            return Ok(());
+        }
+        let mut too_few = 0;
+        while self.changes.len() - too_few > 1 {
+            let middle = too_few.midpoint(self.changes.len());
+            if self.replace(self.changes[..middle].to_vec(), doubted)?.is_some() {
+                too_few = middle;
+            }
+        }
+        let made = self.made();
+        let mut open = 1..made.len();
+        // Mostly the last one alone will do.
+        let mut first = made.len() - 1;
+        while !open.is_empty() {
+            let mut rest: Vec<Change> = made[first..].iter().map(|made| made.change).collect();
+            rest[0] = made[first].visit.with(rest[0].action);
+            match self.replace(rest, doubted)? {
+                None => open.start = first + 1,
+                Some(_) => open.end = first,
+            }
+            first = open.start.midpoint(open.end);
+        }
+        Ok(())
+    }
+
+    /// Tries one stall in place of several that only add up.
+    fn merge(&mut self) -> Result<(), Stop> {
+        if let [first, .., last] = self.made()[..] {
+            let action = Action::Stall(stalls::total(&self.changes).as_nanos() as u64);
+            for made in [first, last] {
+                if self.replace(vec![made.visit.with(action)], Some(Verdict::Fails))?.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Bisects for the thread's last visit at which the stall still does harm. That lies just before the late work.
@@ -232,7 +245,7 @@ impl Search<'_, '_> {
         let mut open = 0..later.len();
         while !open.is_empty() {
             let middle = open.start.midpoint(open.end);
-            match self.replace(vec![later[middle]], Verdict::Fails)? {
+            match self.replace(vec![later[middle]], Some(Verdict::Fails))? {
                 None => open.start = middle + 1,
                 Some(_) => open.end = middle,
             }
@@ -248,7 +261,7 @@ impl Search<'_, '_> {
         {
             let middle_ns = too_short_ns.midpoint(length_ns);
             let changes = [others, &[Change { action: Action::Stall(middle_ns), ..last }]].concat();
-            let Some(logged) = self.replace(changes, doubted)? else { continue };
+            let Some(logged) = self.replace(changes, Some(doubted))? else { continue };
             too_short_ns = middle_ns;
             if logged.verdict == Verdict::Passes {
                 self.shorter = Some((middle_ns, logged));

@@ -3,7 +3,7 @@
 use super::log::{Log, rank};
 use super::{Planned, Variation};
 use fastrand::Rng;
-use relive_trace::stalls::{Action, Change, Kind, NEXT_WAKE_UP, Visit};
+use relive_trace::stalls::{Action, CHANGES_MAX, Change, Kind, NEXT_INTERACTION, NEXT_WAKE_UP, Visit};
 use std::time::Duration;
 
 const MILLISECOND: u64 = 1_000_000;
@@ -13,6 +13,10 @@ const LIMIT_MIN_NS: u64 = MILLISECOND * 9 / 10;
 const MARGIN_NS: u64 = 20 * MILLISECOND;
 /// Python takes its interpreter lock from a thread after 5 ms.
 const HANDOVER_NS: u64 = 12 * MILLISECOND;
+/// How often a draw goes on that has met the wait of a thread that only wakes up at regular times.
+const PERIODIC_CHANCE: f64 = 0.05;
+/// Into how many stalls the time of a slow thread is divided.
+const SERIES_LENGTHS: [u64; 4] = [8, 16, 16, CHANGES_MAX as u64];
 /// A folder with less than this has at most one entry besides `.` and `..`.
 const FOLDER_BYTES_MIN: u64 = 96;
 
@@ -21,6 +25,8 @@ const OF_WORKER: [(Kind, f64); 5] =
     [(Kind::Start, 3.0), (Kind::Woken, 3.0), (Kind::Release, 3.0), (Kind::AfterWake, 3.0), (Kind::Point, 2.0)];
 const OF_PROCESS: [(Kind, f64); 5] =
     [(Kind::Release, 4.0), (Kind::Acquire, 2.0), (Kind::Start, 1.0), (Kind::AfterWake, 1.0), (Kind::Woken, 1.0)];
+const OF_SLOW_THREAD: [(Kind, f64); 4] =
+    [(Kind::AfterWake, 4.0), (Kind::Release, 3.0), (Kind::Woken, 2.0), (Kind::Start, 1.0)];
 const OF_TIMED_WORK: [(Kind, f64); 5] =
     [(Kind::Woken, 3.0), (Kind::OtherClock, 3.0), (Kind::WallClock, 2.0), (Kind::Start, 1.0), (Kind::Release, 1.0)];
 
@@ -28,6 +34,8 @@ const OF_TIMED_WORK: [(Kind, f64); 5] =
 pub(super) enum Aim {
     /// A thread's work comes after the end of another one's sleep or time limit.
     LateWork,
+    /// The other threads and processes go first at each of one thread's next interactions. One run thus tries many places.
+    SlowThread,
     /// Two processes make their calls in the other order.
     OrderOfProcesses,
     /// The program compares readings of a clock, or counts its sleeps, so no wait shows its limit.
@@ -37,8 +45,13 @@ pub(super) enum Aim {
     Vary(Variation),
 }
 
-const WEIGHTS: [(Aim, f64); 4] =
-    [(Aim::LateWork, 6.0), (Aim::OrderOfProcesses, 3.0), (Aim::HiddenLimit, 3.0), (Aim::EndOfSecond, 1.0)];
+const WEIGHTS: [(Aim, f64); 5] = [
+    (Aim::SlowThread, 6.0),
+    (Aim::LateWork, 6.0),
+    (Aim::OrderOfProcesses, 3.0),
+    (Aim::HiddenLimit, 3.0),
+    (Aim::EndOfSecond, 1.0),
+];
 const WEIGHT_OF_VARIATION: f64 = 6.0;
 
 /// Half of the stalls take `most_ns`. Among the others, each order of magnitude is as likely as another.
@@ -59,6 +72,10 @@ fn draw_wait<'a>(log: &'a Log, random: &mut Rng, max_ns: u64) -> Option<&'a Visi
 
 fn late_work(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Vec<Change>> {
     let wait = draw_wait(log, random, max_ns)?;
+    // The run is better spent on another aim.
+    if log.is_periodic(wait) && random.f64() > PERIODIC_CHANCE {
+        return None;
+    }
     let deadline_ns = wait.start_ns.saturating_add(wait.limit_ns);
     // The work may be done before the wait begins.
     let before_ns = MARGIN_NS << random.u32(..4);
@@ -79,6 +96,29 @@ fn late_work(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Vec<Change>> {
         ]);
     }
     Some(vec![visit.with(Action::Stall(length_ns))])
+}
+
+fn slow_thread(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Vec<Change>> {
+    let since_ns = log.second_thread_ns()?.saturating_sub(MARGIN_NS);
+    let mut target = log.draw_by_kind(random, &OF_SLOW_THREAD, |visit| visit.start_ns >= since_ns)?;
+    // The busiest thread tends to be the one that makes the test's assertions.
+    if random.bool() {
+        let busiest = log.busiest_thread(target.location.process);
+        let of_busiest = log.visits.iter().filter(|it| Some(it.location.thread) == busiest && it.kind.is_interaction());
+        let later = of_busiest.filter(|visit| visit.start_ns >= since_ns);
+        target = later.min_by_key(|visit| visit.start_ns.abs_diff(target.start_ns)).unwrap_or(target);
+    }
+    let is_own = |visit: &&Visit| visit.location.thread == target.location.thread && visit.kind.is_interaction();
+    let own: Vec<&Visit> = log.visits.iter().filter(is_own).filter(|visit| visit.start_ns >= since_ns).collect();
+    // A stall can lead to interactions that the log does not have.
+    let count = random.choice(SERIES_LENGTHS)?.min(2 * own.len() as u64);
+    let index = own.iter().position(|&visit| visit == target)?;
+    let earlier = &own[index.saturating_sub(count as usize / 2)..=index];
+    // The first visit to a place is the most likely to come again.
+    let first = earlier.iter().min_by_key(|visit| visit.number)?;
+    let action = Action::Stall((max_ns / count).min(log.length_ns + MILLISECOND));
+    let further = (1..count).map(|_| Change { place: NEXT_INTERACTION, number: 0, action });
+    Some([first.with(action)].into_iter().chain(further).collect())
 }
 
 fn order_of_processes(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Change> {
@@ -147,6 +187,7 @@ impl Aim {
     pub(super) fn draw(self, log: &Log, random: &mut Rng, max_ns: u64) -> Option<Planned> {
         let changes = match self {
             Self::LateWork => late_work(log, random, max_ns)?,
+            Self::SlowThread => slow_thread(log, random, max_ns)?,
             Self::OrderOfProcesses => vec![order_of_processes(log, random, max_ns)?],
             Self::HiddenLimit => vec![hidden_limit(log, random, max_ns)?],
             Self::EndOfSecond => vec![later_reading(log, random)?.with(Action::EndSecond(max_ns))],

@@ -5,13 +5,16 @@ use fastrand::Rng;
 use relive_host::program_names;
 use relive_store::process_tree::{self, Member, Origin};
 use relive_trace::recording::Recording;
-use relive_trace::stalls::{Kind, Visit};
-use std::collections::{BTreeSet, HashMap, HashSet};
+use relive_trace::stalls::{Kind, Location, Visit};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::Path;
 use std::time::Duration;
 
 /// The weight of a visit at the start of the run, where programs set themselves up. That at the end is one more.
-const FIRST_WEIGHT: f64 = 0.25;
+const FIRST_WEIGHT: f64 = 0.15;
+/// The factor for the visits of a thread that wakes up at regular times, as those of a runtime do.
+const PERIODIC_WEIGHT: f64 = 0.05;
+const PERIODS_MIN: usize = 4;
 
 #[derive(Debug, Default)]
 pub(crate) struct Log {
@@ -25,6 +28,7 @@ pub(crate) struct Log {
     pub(super) shared_objects: HashSet<u64>,
     /// The number of visits to each place.
     counts: HashMap<u64, u32>,
+    periodic_threads: HashSet<u32>,
 }
 
 fn tools_among(members: &[Member]) -> Vec<String> {
@@ -41,6 +45,23 @@ fn shared_objects(visits: &[Visit]) -> HashSet<u64> {
         calls().filter(|it| it.kind == Kind::Release).map(|it| (it.object, it.location.process)).collect();
     let is_shared = |it: &&Visit| changers.get(&it.object).is_some_and(|&process| process != it.location.process);
     calls().filter(is_shared).map(|it| it.object).collect()
+}
+
+/// The threads, other than the first of a process, that spend most of its life in waits that expire at one place.
+fn periodic_threads(visits: &[Visit]) -> HashSet<u32> {
+    let firsts: HashMap<u32, &Visit> = visits.iter().rev().map(|visit| (visit.location.process, visit)).collect();
+    let ends_ns: HashMap<u32, u64> = visits.iter().map(|visit| (visit.location.process, visit.start_ns)).collect();
+    let mut waits: HashMap<(u32, u64), Vec<&Visit>> = HashMap::new();
+    for wait in visits.iter().filter(|visit| visit.has_expired()) {
+        waits.entry((wait.location.thread, wait.place)).or_default().push(wait);
+    }
+    let is_periodic = |waits: &&Vec<&Visit>| {
+        let Location { process, thread, .. } = waits[0].location;
+        let life_ns = ends_ns[&process].saturating_sub(firsts[&process].start_ns);
+        let waited_ns: u64 = waits.iter().map(|wait| wait.length_ns()).sum();
+        thread != firsts[&process].location.thread && waits.len() >= PERIODS_MIN && waited_ns > life_ns / 2
+    };
+    waits.values().filter(is_periodic).map(|waits| waits[0].location.thread).collect()
 }
 
 /// Draws a key by which things with these weights can be sorted into a random order.
@@ -63,11 +84,38 @@ impl Log {
         for visit in &visits {
             *counts.entry(visit.place).or_default() += 1;
         }
-        Self { shared_objects: shared_objects(&visits), visits, tools, start_ns, length_ns, counts }
+        Self {
+            shared_objects: shared_objects(&visits),
+            periodic_threads: periodic_threads(&visits),
+            visits,
+            tools,
+            start_ns,
+            length_ns,
+            counts,
+        }
     }
 
     pub(super) fn count(&self, visit: &Visit) -> f64 {
         self.counts[&visit.place].into()
+    }
+
+    pub(super) fn is_periodic(&self, visit: &Visit) -> bool {
+        self.periodic_threads.contains(&visit.location.thread)
+    }
+
+    /// The thread of `process` with the most visits.
+    pub(super) fn busiest_thread(&self, process: u32) -> Option<u32> {
+        let mut counts: BTreeMap<u32, u32> = BTreeMap::new();
+        for visit in self.visits.iter().filter(|visit| visit.location.process == process && !self.is_periodic(visit)) {
+            *counts.entry(visit.location.thread).or_default() += 1;
+        }
+        counts.into_iter().max_by_key(|&(_, count)| count).map(|(thread, _)| thread)
+    }
+
+    /// When a second thread or process has made its first visit.
+    pub(super) fn second_thread_ns(&self) -> Option<u64> {
+        let first = self.visits.first()?.location.thread;
+        Some(self.visits.iter().find(|visit| visit.location.thread != first)?.start_ns)
     }
 
     /// Draws a visit by its `weight`. All visits to a place together count as one, and late ones count more.
@@ -77,7 +125,8 @@ impl Log {
             |visit: &Visit| visit.start_ns.saturating_sub(self.start_ns) as f64 / (self.length_ns + 1) as f64;
         let weighted = self.visits.iter().map(|visit| (visit, weight(visit))).filter(|&(_, weight)| weight > 0.0);
         let key = |&(visit, weight): &(&Visit, f64)| {
-            rank(random, weight * (FIRST_WEIGHT + lateness(visit)) / self.count(visit))
+            let of_thread = if self.is_periodic(visit) { PERIODIC_WEIGHT } else { 1.0 };
+            rank(random, weight * of_thread * (FIRST_WEIGHT + lateness(visit).powi(2)) / self.count(visit))
         };
         weighted.min_by_key(key).map(|(visit, _)| visit)
     }

@@ -5,7 +5,7 @@ use super::report::PASSING;
 use crate::{cause, embedded, message};
 use anyhow::Result;
 use relive_analyses::why::{Scene, scene_at};
-use relive_hunt::report::{Report, describe};
+use relive_hunt::report::{Report, describe, describe_all};
 use relive_hunt::{Decider, Made};
 use relive_session::replay::{Allow, Replayer};
 use relive_trace::stalls::Location;
@@ -17,20 +17,32 @@ pub(super) fn mention(made: &[Made], is_explained: bool) -> Value {
     let phrases: Vec<String> = made.iter().map(describe).collect();
     if !phrases.is_empty() {
         let advice = if is_explained { "" } else { "; --why shows where, and whether the failure needs that" };
-        message::say(format_args!("relive gave that run {}{advice}", phrases.join(" and ")));
+        message::say(format_args!("relive gave that run {}{advice}", describe_all(made)));
     }
     phrases.into()
 }
 
 /// Prints the report on the trace in `folder`, and returns it as JSON.
 pub(super) fn show(decider: &Decider, folder: &Path, limit: Limit) -> Value {
+    let mut value = with_report(folder, limit, |report| report.make(decider));
+    value["passing_trace"] = folder.join(PASSING).to_string_lossy().into();
+    value
+}
+
+/// Prints where the hunt's own run had its stalls, when the trials have proved nothing.
+pub(super) fn show_hint(made: &[Made], folder: &Path, limit: Limit) {
+    if !made.is_empty() {
+        message::say("a hint, which no trial has confirmed:");
+        with_report(folder, limit, |report| report.places(made));
+    }
+}
+
+fn with_report<T>(folder: &Path, limit: Limit, work: impl FnOnce(Report<'_>) -> T) -> T {
     let replay_to = |location: &Location| -> Result<Scene> {
         let folder = std::fs::canonicalize(folder)?;
         Ok(scene_at(Replayer::open(&folder, &embedded::runtime()?, Allow::default())?, location)?)
     };
     let complain = |error: &anyhow::Error| message::say(format_args!("can't find a line: {error:#}"));
     let scene_at = &|location: &Location| limit.within(|| replay_to(location)).inspect_err(complain).ok();
-    let mut value = Report { folder, scene_at, site_json: cause::json::site, on_line: message::say }.make(decider);
-    value["passing_trace"] = folder.join(PASSING).to_string_lossy().into();
-    value
+    work(Report { folder, scene_at, site_json: cause::json::site, on_line: message::say })
 }

@@ -143,6 +143,7 @@ pub(super) fn wait(thread: &Thread, wait: &Wait) -> SyscallAction {
     } else {
         State::Waiting
     };
+    stalls::waiters::waits(thread, wait.address);
     let logged = stalls::calls::begin_futex_wait(thread, deadline);
     recording::suspend(thread, Entry::Wait(position(thread)), state, |queue| {
         own.address.store(wait.address as u64, Relaxed);

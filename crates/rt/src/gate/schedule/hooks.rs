@@ -159,7 +159,7 @@ impl Scheduler for Hooks {
             if let Some(thread) = thread
                 && woken > 0
             {
-                recording::request_point_after_wake(thread);
+                stalls::waiters::has_woken(thread, arguments[0]);
             }
             return SyscallAction::Return(woken as i64);
         }

@@ -6,6 +6,7 @@
 pub(crate) mod calls;
 mod objects;
 pub(crate) mod variations;
+pub(super) mod waiters;
 
 use super::queue::State::InKernel;
 use super::{policy, position, recording, script, slow_clocks, without_switch};
@@ -22,12 +23,17 @@ use relive_sys::linux::syscall;
 use relive_trace::schedule::Entry;
 use relive_trace::script::source;
 use relive_trace::stalls::{
-    Action, CHANGES_MAX, Change, Kind, Location, NEXT_WAKE_UP, PLACES, StallFile, VISITS_MAX, Visit,
+    Action, CHANGES_MAX, Change, Kind, Location, NEXT_INTERACTION, NEXT_WAKE_UP, PLACES, StallFile, VISITS_MAX, Visit,
 };
 
 const SECOND: u64 = 1_000_000_000;
 /// The stacks of threads and of goroutines end at a multiple of this.
 const STACK_ALIGNMENT: u64 = 2048;
+/// A log of this length gets only a sample of the points and of the readings of clocks. The start of node or of a JVM
+/// would otherwise fill it before the first test.
+const CROWDED: u64 = VISITS_MAX as u64 / 16;
+/// That sample has the first few after each interaction, and then ever fewer.
+const SAMPLED_FIRST: u64 = 4;
 
 static FILE: AtomicPtr<StallFile> = AtomicPtr::new(null_mut());
 /// A bit for each signal for which the program has a handler.
@@ -40,13 +46,58 @@ pub(super) struct State {
     pub(super) due: Cell<Option<Kind>>,
     /// The system call whose return is a wake-up, and a hash of its code.
     waiting_call: Cell<Option<(usize, u64)>>,
-    /// It has had no wake-up since its stall.
-    has_stalled: Cell<bool>,
+    /// The key of the thread that it has woken last.
+    woken: Cell<u64>,
+    /// The index of the change after its last one.
+    next_change: Cell<Option<u64>>,
+    /// Its points and its readings of clocks since its last interaction.
+    points: Cell<u64>,
+    readings: Cell<u64>,
 }
 
 impl State {
-    pub(super) const NEW: Self =
-        Self { due: Cell::new(None), waiting_call: Cell::new(None), has_stalled: Cell::new(false) };
+    pub(super) const NEW: Self = Self {
+        due: Cell::new(None),
+        waiting_call: Cell::new(None),
+        woken: Cell::new(0),
+        next_change: Cell::new(None),
+        points: Cell::new(0),
+        readings: Cell::new(0),
+    };
+
+    /// Counts a visit of this `kind`, and returns whether a log of this `length` has room for it.
+    fn has_room(&self, kind: Kind, length: u64) -> bool {
+        if kind.is_interaction() {
+            self.points.set(0);
+            self.readings.set(0);
+        }
+        let count = match kind {
+            Kind::Point => &self.points,
+            Kind::OtherClock => &self.readings,
+            _ => return true,
+        };
+        let number = count.replace(count.get() + 1);
+        length < CROWDED || length < VISITS_MAX as u64 / 2 && is_sampled(number, SAMPLED_FIRST)
+    }
+
+    /// The change that is planned for `visit`, after its index.
+    fn planned(&self, file: &StallFile, visit: &Visit) -> Option<(u64, Action)> {
+        for (index, words) in (0..).zip(&file.changes) {
+            let [place, number, ..] = words;
+            let is_next = self.next_change.get() == Some(index);
+            let is_here = match place.load(Relaxed) {
+                0 => break,
+                NEXT_WAKE_UP => is_next && visit.kind == Kind::Woken,
+                NEXT_INTERACTION => is_next && visit.kind.is_interaction(),
+                place => place == visit.place && number.load(Relaxed) == visit.number,
+            };
+            if is_here {
+                self.next_change.set(Some(index + 1));
+                return Some((index, Change::decode(words.each_ref().map(|word| word.load(Relaxed)))?.action));
+            }
+        }
+        None
+    }
 }
 
 #[inline]
@@ -75,7 +126,12 @@ pub(crate) struct Arrival {
     planned: Option<(u64, Action)>,
 }
 
-/// Whether the log has room for this visit. It gets ever fewer of those to a hot place.
+/// Whether `number` is among the `first` ones, or among the ever rarer later ones.
+fn is_sampled(number: u64, first: u64) -> bool {
+    number.is_multiple_of((number / first + 1).next_power_of_two())
+}
+
+/// The log gets ever fewer of the visits to a hot place.
 fn is_logged(visit: &Visit) -> bool {
     let first = match visit.kind {
         Kind::Input => return visit.number < VISITS_MAX as u64 / 2,
@@ -83,7 +139,7 @@ fn is_logged(visit: &Visit) -> bool {
         Kind::AfterWake | Kind::Woken | Kind::WallClock | Kind::OtherClock => 128,
         _ => 1024,
     };
-    visit.number.is_multiple_of((visit.number / first + 1).next_power_of_two())
+    is_sampled(visit.number, first)
 }
 
 fn location(thread: &Thread, call: Option<usize>) -> Location {
@@ -101,21 +157,19 @@ impl Arrival {
     fn new(thread: &Thread, code: u64, mut visit: Visit) -> Option<Self> {
         let file = file()?;
         let state = &thread.serial.recording;
+        if state.is_spared.get() && visit.kind != Kind::Input {
+            return None;
+        }
         // Go gives the same work to another thread in each run.
         let has_own_places = thread.serial.is_on() && !is_syscall_level();
         let key = if has_own_places { state.script.key.get() } else { script::process_key() };
         visit.place = script::mix(script::mix(key, visit.kind as u64), code);
-        visit.number = file.counts[visit.place as usize % PLACES].fetch_add(1, Relaxed).into();
-        let follows_stall = visit.kind == Kind::Woken && state.stalls.has_stalled.take();
-        let changes =
-            file.changes.iter().map_while(|words| Change::decode(words.each_ref().map(|it| it.load(Relaxed))));
-        let is_here = |change: &Change| {
-            (change.place, change.number) == (visit.place, visit.number)
-                || follows_stall && change.place == NEXT_WAKE_UP
-        };
-        let planned = (0..).zip(changes).find(|(_, change)| is_here(change)).map(|(index, it)| (index, it.action));
+        let counts = &file.counts[usize::from(visit.kind == Kind::Point)];
+        visit.number = counts[visit.place as usize % PLACES].fetch_add(1, Relaxed).into();
+        let planned = state.stalls.planned(file, &visit);
+        let has_room = state.stalls.has_room(visit.kind, file.log_length.load(Relaxed));
         let mut arrival = Self { visit, index: None, planned };
-        if planned.is_some() || is_logged(&visit) {
+        if planned.is_some() || has_room && is_logged(&visit) {
             arrival.visit.start_ns = now(source::MONOTONIC);
             let next = file.log_length.fetch_add(1, Relaxed) as usize;
             // A change takes the place of another visit in a full log.
@@ -160,7 +214,6 @@ impl Stall {
         arrival.visit.change = Some(index);
         arrival.visit.end_ns = arrival.visit.start_ns.saturating_add(length_ns);
         arrival.write();
-        thread.serial.recording.stalls.has_stalled.set(index == 0);
         let real_ns = slow_clocks::real_length(length_ns);
         policy::chaos().stalled_until_ns.fetch_max(clock::monotonic_ns().saturating_add(real_ns), Relaxed);
         Some(Self { end: Deadline::after(real_ns), is_scheduled: thread.serial.is_on() })
@@ -218,6 +271,8 @@ pub(super) fn process_starts(thread: &Thread) {
         return;
     }
     calls::reset_counts();
+    // The parent's further stalls are not the child's.
+    thread.serial.recording.stalls.next_change.set(None);
     let visit = Visit { kind: Kind::Start, location: location(thread, None), ..Visit::default() };
     Stall::at(thread, 0, visit).inspect(Stall::hold_process);
 }
@@ -226,7 +281,10 @@ pub(super) fn process_starts(thread: &Thread) {
 pub(super) fn at_point(thread: &Thread, context: &Context, kind: Kind) {
     let depth = context.general[usize::from(Gpr::RSP.number())] % STACK_ALIGNMENT;
     let visit = Visit { kind, location: Location { ip: context.ip, ..location(thread, None) }, ..Visit::default() };
-    if let Some(stall) = Stall::at(thread, script::mix(context.ip, depth), visit) {
+    // A runtime wakes all its threads from a few places.
+    let woken =
+        if kind == Kind::AfterWake && !is_syscall_level() { thread.serial.recording.stalls.woken.get() } else { 0 };
+    if let Some(stall) = Stall::at(thread, script::mix(context.ip ^ woken, depth), visit) {
         script::preempts(thread, context.ip, None);
         stall.let_others_run(thread, Entry::Preempt(position(thread), context.ip));
     }

@@ -47,7 +47,9 @@ use relive_patch::syscalls::program_call::is_program_syscall;
 use relive_sys::abi::tls;
 use relive_sys::linux::constants;
 use relive_sys::linux::constants::{SI_TIMER, futex};
-use relive_sys::linux::signal::{Context, Info, Interrupted, SI_MESGQ, SI_QUEUE, SI_USER, bit, block, queue, unblock};
+use relive_sys::linux::signal::{
+    Context, Info, Interrupted, SI_MESGQ, SI_QUEUE, SI_TKILL, SI_USER, bit, block, queue, unblock,
+};
 use relive_sys::linux::syscall::number::FUTEX;
 use relive_trace::control::cause;
 use relive_trace::record::{IN_USER_CODE, RETURNS, Record};
@@ -79,7 +81,7 @@ pub struct Deferred {
     pub(super) is_delivering: Cell<bool>,
     /// A signal was deferred that the thread's current system call may have raised.
     pub(crate) raised_by_call: Cell<bool>,
-    /// A signal was deferred that a process has sent with `kill`.
+    /// A signal was deferred that a process has sent with `kill`, `sigqueue` or `tgkill`.
     pub(crate) is_from_kill: Cell<bool>,
     /// The next `rt_sigprocmask` is the effect of an event, after which the interceptor runs the handlers.
     pub mask_call_is_event: Cell<bool>,
@@ -178,7 +180,7 @@ pub fn on_arrival(thread: &Thread, info: &mut Info, context: &mut Context, now: 
         thread.signals.raised_by_call.set(true);
         count_send(thread);
     }
-    if info.code == SI_USER && !thread.serial.is_on() {
+    if matches!(info.code, SI_USER | SI_QUEUE | SI_TKILL) && !thread.serial.is_on() {
         thread.signals.is_from_kill.set(true);
     }
     // A timer's signals may arrive faster than deferred ones are handled.

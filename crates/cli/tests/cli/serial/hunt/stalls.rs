@@ -87,8 +87,8 @@ fn each_variation_is_found_and_named() {
 #[test(full)]
 fn a_handler_runs_before_a_read_returns_what_its_sender_wrote_later() {
     let sandbox = with_guest("hunt/timing/signals.c");
-    for _ in 0..repetitions(10, 100) {
-        succeeds(&sandbox, "$RELIVE record ./program handled && $RELIVE replay");
+    for name in ["handled", "handled-sigqueue", "handled-tgkill"].repeat(repetitions(7, 100)) {
+        succeeds(&sandbox, &format!("$RELIVE record ./program {name} && $RELIVE replay"));
     }
 }
 

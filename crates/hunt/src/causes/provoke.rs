@@ -1,0 +1,102 @@
+//! Looks for a stall that brings about a failure which came without one.
+
+use super::Decided;
+use super::changes::{ROUNDS, confirm, explain, trial};
+use crate::own_cost::end_of;
+use crate::recorder::{Inputs, Logged, Recorder};
+use crate::stalls::{Log, Made, Stalls};
+use crate::trials::{Stop, Verdict};
+use relive_trace::script::source;
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const PLANS_MAX: usize = 30;
+const TRIES_PER_VISIT: u64 = 2;
+/// Under clocks that are this much slower, relive's cost uses up hardly any of the program's time.
+const CLOCK_DIVISOR: u32 = 16;
+
+/// The source lines that a text names, in forms such as `a_test.go:61` and `"a.py", line 61`.
+fn named_lines(text: &str) -> Vec<String> {
+    let text = text.replace("\", line ", ":");
+    let words = text.split(|letter: char| !letter.is_alphanumeric() && !"_-.:".contains(letter));
+    let line_in = |word: &str| {
+        let mut parts = word.split(':');
+        let file = parts.next()?;
+        let line: u32 = parts.next()?.parse().ok()?;
+        file.rsplit_once('.')?.1.starts_with(char::is_alphabetic).then(|| format!("{file}:{line}"))
+    };
+    words.filter_map(line_in).collect()
+}
+
+fn lines_in(output: &[PathBuf; 2]) -> io::Result<Vec<String>> {
+    let bytes = [end_of(&output[0])?, end_of(&output[1])?].join(&b'\n');
+    Ok(named_lines(&String::from_utf8_lossy(&bytes)))
+}
+
+/// Tries stalls in a program that passes in one of a few plain runs.
+pub(super) fn by_stalls(recorder: &mut Recorder<'_>) -> Result<Option<Box<Decided>>, Stop> {
+    let inputs = recorder.inputs_from(&[source::RANDOM]);
+    for _ in 0..ROUNDS {
+        let plain = trial(recorder, &inputs, &[])?;
+        if plain.verdict == Verdict::Passes {
+            return search(recorder, &inputs, plain, recorder.options.max_stall);
+        }
+    }
+    Ok(None)
+}
+
+/// The same for a program with a limit so tight that no recording keeps it, but for one with slower clocks.
+pub(super) fn under_slow_clocks(recorder: &mut Recorder<'_>) -> Result<Option<Box<Decided>>, Stop> {
+    let inputs = recorder.inputs_from(&[source::RANDOM]);
+    if trial(recorder, &inputs, &[])?.verdict != Verdict::Fails {
+        return Ok(None);
+    }
+    let usual = recorder.plan.clock_divisor.replace(CLOCK_DIVISOR);
+    let decided = trial(recorder, &inputs, &[]).and_then(|plain| match plain.verdict {
+        Verdict::Passes => search(recorder, &inputs, plain, recorder.options.max_stall / CLOCK_DIVISOR),
+        Verdict::Fails | Verdict::FailsDifferently => Ok(None),
+    });
+    recorder.plan.clock_divisor = usual;
+    decided
+}
+
+fn search(
+    recorder: &mut Recorder<'_>,
+    inputs: &Inputs,
+    plain: Logged,
+    max_stall: Duration,
+) -> Result<Option<Box<Decided>>, Stop> {
+    // A runner has one exit status for all failures, and a stall may break another assertion.
+    let usual = lines_in(&plain.files.paths().output())?;
+    let lines_of_failure = lines_in(&recorder.found.output)?;
+    let is_same = |lines: &[String]| {
+        lines_of_failure.is_empty() || lines.iter().all(|line| usual.contains(line) || lines_of_failure.contains(line))
+    };
+    let mut stalls = Stalls::new(recorder.options.seed, Log::new(plain.visits, &plain.files.paths().trace()));
+    let mut attempts_left = ROUNDS;
+    for _ in 0..PLANS_MAX {
+        let Some(planned) = stalls.next(max_stall, &[], TRIES_PER_VISIT) else { continue };
+        let logged = trial(recorder, inputs, &planned.changes)?;
+        if logged.verdict == Verdict::Fails && is_same(&lines_in(&logged.files.paths().output())?) {
+            // Among so many plans, one confirmation could be luck.
+            let is_likely = confirm(recorder, inputs, &planned.changes)?.is_some();
+            let made = Made::among(&logged.visits, &planned.changes);
+            let decided = if is_likely { explain(recorder, &made)? } else { None };
+            attempts_left -= 1;
+            if decided.is_some() || attempts_left == 0 {
+                return Ok(decided);
+            }
+        }
+    }
+    Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn source_lines_are_told_from_times_and_addresses() {
+        let text = "12:30:01 127.0.0.1:80 a_test.go:61: at x (/b/c.js:7:19) File \"/d/e.py\", line 9, in f(G.java:3)";
+        assert_eq!(super::named_lines(text), ["a_test.go:61", "c.js:7", "e.py:9", "G.java:3"]);
+    }
+}
