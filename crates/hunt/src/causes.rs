@@ -3,12 +3,13 @@
 mod changes;
 mod inputs;
 mod provoke;
+mod second;
 
 use super::own_cost::depends_on_time;
 use super::recorder::Recorder;
 use super::shrink::{Pair, Shrunk, shrink, shrink_another};
 use super::trials::{Files, Stop};
-use super::{Failure, Found, HuntError, HuntOptions, Summary};
+use super::{Failure, Found, HuntError, HuntOptions, Made, Summary};
 pub use changes::ByChanges;
 pub use inputs::{ByInput, Source};
 use relive_trace::stalls::Kind;
@@ -22,6 +23,8 @@ const CLEAR_PREEMPTIONS: usize = 3;
 pub enum Decider {
     /// Stalls, or a variation.
     Changes(ByChanges),
+    /// The end of a second during this stall.
+    EndOfSecond(Made),
     /// A reading of the clock, or random bytes.
     Input(ByInput),
 }
@@ -62,10 +65,11 @@ fn search(recorder: &mut Recorder<'_>, summary: &Summary) -> Result<Shrunk, Stop
     if may_have_ended_second && let Some(decided) = inputs::explain(recorder)? {
         return Ok(Shrunk::Decided(decided));
     }
+    if let Some(decided) = second::explain(recorder)? {
+        return Ok(Shrunk::Decided(decided));
+    }
     if let Some(decided) = changes::explain(recorder, made)? {
-        let is_preemption = matches!(&decided.decider, Decider::Changes(it) if it.may_be_preemption());
-        let pair = if is_preemption { unless_stopped(as_preemption(recorder))? } else { None };
-        return Ok(pair.map_or(Shrunk::Decided(decided), Shrunk::Pair));
+        return clearest(recorder, decided);
     }
     if !can_pass
         && may_be_too_slow(recorder.found)
@@ -76,23 +80,31 @@ fn search(recorder: &mut Recorder<'_>, summary: &Summary) -> Result<Shrunk, Stop
     if !may_have_ended_second && let Some(decided) = inputs::explain(recorder)? {
         return Ok(Shrunk::Decided(decided));
     }
+    let tries_stalls_first = !made.is_empty() || provoke::fails_by_times(recorder)?;
+    if tries_stalls_first && let Some(decided) = provoke::by_stalls(recorder)? {
+        return clearest(recorder, decided);
+    }
     if made.iter().any(|made| made.visit.location.ticket.is_some())
         && let Some(pair) = as_preemption(recorder)?
     {
         return Ok(Shrunk::Pair(pair));
     }
     match shrink(recorder, can_pass)? {
-        // So many preemptions may only have used up time.
-        Shrunk::Pair(pair) if pair.preemptions() > CLEAR_PREEMPTIONS && !pair.needs_buffering => {
-            Ok(unless_stopped(provoke::by_stalls(recorder))?.map_or(Shrunk::Pair(pair), Shrunk::Decided))
-        }
-        Shrunk::Pair(pair) => {
+        Shrunk::Pair(pair) if pair.preemptions() <= CLEAR_PREEMPTIONS || pair.needs_buffering => {
             let depends_on_random = pair.preemptions() == 0 && unless_stopped(inputs::overrule_order(recorder, &pair))?;
             Ok(Shrunk::Pair(Pair { depends_on_random, ..pair }))
         }
-        // The machine itself may have stalled the failed run.
+        other if tries_stalls_first => Ok(other),
+        // The machine itself may have stalled the failed run, and many preemptions may only have used up time.
         other => Ok(unless_stopped(provoke::by_stalls(recorder))?.map_or(other, Shrunk::Decided)),
     }
+}
+
+/// Shows a stall as a preemption if it is no more than that.
+fn clearest(recorder: &mut Recorder<'_>, decided: Box<Decided>) -> Result<Shrunk, Stop> {
+    let is_preemption = matches!(&decided.decider, Decider::Changes(it) if it.may_be_preemption());
+    let pair = if is_preemption { unless_stopped(as_preemption(recorder))? } else { None };
+    Ok(pair.map_or(Shrunk::Decided(decided), Shrunk::Pair))
 }
 
 /// Whether slower clocks could save the run, without making it much longer.

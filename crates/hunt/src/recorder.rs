@@ -17,11 +17,13 @@ use relive_trace::stalls::{Change, Visit};
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// A trial counts as hung after this many times the longest passing run, plus the margin. Many trials of a hang would
 /// otherwise take a minute each.
 const TRIAL_FACTOR: u32 = 10;
+/// The same if the failure is no hang, so that a wrong guess only loses a trial.
+const TRIAL_FACTOR_WITHOUT_HANG: u32 = 4;
 const TRIAL_MARGIN: Duration = Duration::from_secs(2);
 /// A thread that is held back waits for as long as a run takes, within these limits.
 const DELAY_MIN: Duration = Duration::from_millis(20);
@@ -39,6 +41,21 @@ fn signature(trace: &Path) -> Option<(u32, Signature)> {
     let crash = recording.processes().find(|process| process.index == failed.number)?.fatal_signal;
     let name = failed.program.and_then(|path| path.file_name().map(OsString::from));
     Some((failed.number, Signature(name, failed.outcome, crash.map(|crash| crash.instruction))))
+}
+
+/// Whether a deadlock is seen before the time limit depends on the machine.
+fn is_hang(failure: Failure) -> bool {
+    matches!(failure, Failure::Deadlock | Failure::Timeout)
+}
+
+/// `time` without its whole seconds.
+pub(super) fn fraction(time: Duration) -> Duration {
+    Duration::new(0, time.subsec_nanos())
+}
+
+/// How far `time` is into its second.
+pub(super) fn phase_of(time: SystemTime) -> Duration {
+    fraction(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
 }
 
 /// The inputs of a trial that are not left to chance.
@@ -65,7 +82,8 @@ pub(super) struct Recorder<'a> {
     pub(super) plan: Plan,
     /// Those of the trials that shrink a schedule.
     pub(super) inputs: Inputs,
-    timeout: Duration,
+    /// If set, each trial starts when the wall clock is this far into a second.
+    pub(super) phase: Option<Duration>,
     /// No trial goes on beyond this time.
     pub(super) deadline: Option<Instant>,
     launchers: Launchers,
@@ -95,8 +113,7 @@ impl<'a> Recorder<'a> {
             signature,
             plan: Plan { longest_run, clock_divisor: found.plan.clock_divisor, ..Plan::default() },
             inputs: Inputs { given, at_random },
-            timeout: longest_run
-                .map_or(options.timeout, |longest| options.timeout.min(longest * TRIAL_FACTOR + TRIAL_MARGIN)),
+            phase: None,
             deadline,
             launchers: Launchers::default(),
             blocked: BlockedSignals::new()?,
@@ -157,20 +174,47 @@ impl<'a> Recorder<'a> {
             seed: self.found.chaos.seed,
             plan: Plan { random: inputs.at_random.clone(), ..plan },
             given: inputs.given.as_ref(),
-            timeout: self.timeout,
+            timeout: self.timeout(),
             script,
             changes,
         };
+        if let Some(phase) = self.phase {
+            std::thread::sleep(fraction(Duration::from_secs(1).saturating_sub(phase_of(SystemTime::now())) + phase));
+        }
         let mut job = Job::start(self.options, &plan, &mut self.launchers, &self.blocked)?;
         let failure = job.finish(self.options, &mut self.launchers, &self.blocked, self.deadline)?;
         let verdict = failure.map_or(Verdict::Passes, |failure| self.judge(failure, &plan.files.trace()));
+        if failure.is_none() && self.plan.longest_run.is_none() {
+            self.plan.longest_run = Some(job.elapsed());
+        }
         (self.on_run)();
         Ok((verdict, job))
     }
 
+    fn timeout(&self) -> Duration {
+        let Some(longest) = self.plan.longest_run else { return self.options.timeout };
+        let time = if is_hang(self.found.failure) {
+            longest * TRIAL_FACTOR
+        } else {
+            longest.max(self.found.elapsed) * TRIAL_FACTOR_WITHOUT_HANG
+        };
+        self.options.timeout.min(time + TRIAL_MARGIN)
+    }
+
+    /// Gives `step` half of the time that is left, because a later step may have the answer.
+    pub(super) fn with_half_the_time<T>(
+        &mut self,
+        step: impl FnOnce(&mut Self) -> Result<Option<T>, Stop>,
+    ) -> Result<Option<T>, Stop> {
+        let now = Instant::now();
+        let whole = self.deadline;
+        self.deadline = whole.map(|end| now + end.saturating_duration_since(now) / 2);
+        let result = step(self);
+        self.deadline = whole;
+        if matches!(result, Err(Stop::OutOfTime)) { Ok(None) } else { result }
+    }
+
     fn judge(&self, failure: Failure, trace: &Path) -> Verdict {
-        // Whether a deadlock is seen before the time limit depends on the machine.
-        let is_hang = |failure| matches!(failure, Failure::Deadlock | Failure::Timeout);
         let is_same_kind = failure == self.found.failure || is_hang(failure) && is_hang(self.found.failure);
         let is_same = is_same_kind && signature(trace).unwrap_or_default().1 == self.signature;
         if is_same { Verdict::Fails } else { Verdict::FailsDifferently }

@@ -76,6 +76,7 @@ pub fn headline(decider: &Decider) -> (&'static str, String) {
                 ("depends-on-stall", condition)
             }
         },
+        Decider::EndOfSecond(_) => ("depends-on-clock", "if a new second begins at a certain place".into()),
         Decider::Input(ByInput { reading: Some((_, [time, _])), next: Some(_), .. }) => {
             let is_last_second = (Duration::from_nanos(*time).as_secs() + 1).is_multiple_of(SECONDS_PER_DAY);
             let event = if is_last_second { "midnight (UTC) comes" } else { "a new second begins" };
@@ -113,6 +114,11 @@ impl Report<'_> {
     pub fn make(&self, decider: &Decider) -> Value {
         match decider {
             Decider::Changes(changes) => self.changes(changes),
+            Decider::EndOfSecond(made) => {
+                let change = self.change(made);
+                self.line("if no second ends during that stall, the program passes");
+                json!({ "changes": [change] })
+            }
             Decider::Input(input) => self.input(input),
         }
     }
@@ -188,7 +194,7 @@ impl Report<'_> {
     }
 
     /// Says where the first and the last of `all` were.
-    pub fn places(&self, all: &[Made]) -> Vec<Value> {
+    fn places(&self, all: &[Made]) -> Vec<Value> {
         let Some((first, further)) = all.split_first() else { return Vec::new() };
         let mut made = vec![self.change(first)];
         if let Some((last, between)) = further.split_last() {

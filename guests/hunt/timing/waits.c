@@ -10,6 +10,7 @@
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/random.h>
+#include <sys/stat.h>
 #include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
@@ -36,6 +37,25 @@ static void test_sleep(void) {
     usleep(is_fixed ? 2000 : WAIT_US); // <sleep>
     pthread_mutex_lock(&lock);
     assert(is_done);
+}
+
+#define TIMES_16(code) code code code code code code code code code code code code code code code code
+
+static void descend(int depth) {
+    static _Atomic int count;
+    TIMES_16(TIMES_16(count++;))
+    if (depth) descend(depth - 1);
+    count++;
+}
+
+// Like the start of a runtime, the first part has more points than a log has room for.
+static void test_crowded(void) {
+    pthread_t worker;
+    pthread_create(&worker, NULL, work, NULL);
+    pthread_join(worker, NULL);
+    is_done = false;
+    for (int round = 0; round < 16; round++) descend(128);
+    test_sleep();
 }
 
 static void test_limit(void) {
@@ -107,6 +127,30 @@ static void test_second(void) {
     assert(is_fixed ? first <= second : first == second);
 }
 
+static void test_stamps(void) {
+    struct stat first, second;
+    mkdir("first", 0700);
+    mkdir("second", 0700); // <stamps>
+    assert(!stat("first", &first) && !stat("second", &second) && !rmdir("first") && !rmdir("second"));
+    assert(is_fixed ? first.st_mtime <= second.st_mtime : first.st_mtime == second.st_mtime);
+}
+
+// Only a thread that is late four times in a row fails.
+static void test_series(void) {
+    pthread_t worker;
+    int late = 0;
+    pthread_create(&worker, NULL, work, NULL);
+    pthread_join(worker, NULL);
+    for (int round = 0; round < 4; round++) {
+        struct timespec from, to;
+        clock_gettime(CLOCK_MONOTONIC, &from);
+        usleep(5000); // <series>
+        clock_gettime(CLOCK_MONOTONIC, &to);
+        late += (to.tv_sec - from.tv_sec) * 1000000000 + to.tv_nsec - from.tv_nsec > 24000000;
+    }
+    assert(late < 4 || is_fixed);
+}
+
 static void test_random(void) {
     unsigned char bytes[3];
     assert(getrandom(bytes, 1, 0) == 1);
@@ -159,6 +203,9 @@ int main(int argc, char **argv) {
     RUN(file);
     RUN(order);
     RUN(second);
+    RUN(crowded);
+    RUN(stamps);
+    RUN(series);
     RUN(random);
     RUN(reads);
     RUN(folders);

@@ -16,6 +16,8 @@ const LEAD: i32 = 4;
 /// by so many passing runs that it is rare.
 const ROUNDS_WITH_LUCK: i32 = 16;
 const PASSED_MIN: u64 = 8;
+/// A longer run gets those rounds only after a first failure.
+const QUICK_RUN: Duration = Duration::from_millis(200);
 /// When the time is up, this many rounds will do if all of them agree.
 const ROUNDS_MIN: i32 = 2;
 /// The shortest stall is known to a tenth of its length, or to this.
@@ -110,7 +112,8 @@ pub(super) fn confirm(
     let mut fails_anyway = false;
     for round in 0.. {
         let is_rare = !fails_anyway && recorder.found.run > PASSED_MIN;
-        let rounds = if is_rare && lead > 0 { ROUNDS_WITH_LUCK } else { ROUNDS };
+        let is_quick = recorder.found.elapsed < QUICK_RUN;
+        let rounds = if is_rare && (lead > 0 || is_quick) { ROUNDS_WITH_LUCK } else { ROUNDS };
         if lead == LEAD || lead + rounds - round < LEAD {
             break;
         }
@@ -147,6 +150,20 @@ pub(super) fn explain(recorder: &mut Recorder<'_>, made: &[Made]) -> Result<Opti
         unless_stopped(search.refine(fails_anyway))?;
     }
     Ok(Some(Box::new(search.finish(needs_luck))))
+}
+
+/// Moves the one stall of `failing` to the last visit at which it still does harm.
+pub(super) fn latest(
+    recorder: &mut Recorder<'_>,
+    inputs: &Inputs,
+    change: Change,
+    failing: Logged,
+    unchanged: Logged,
+) -> Result<Change, Stop> {
+    let changes = vec![change];
+    let mut search = Search { recorder, inputs: inputs.clone(), changes, failing, unchanged, shorter: None };
+    search.postpone(&search.made()[0])?;
+    Ok(search.changes[0])
 }
 
 /// The index of the visit in `visits` that `other` is in another run.

@@ -3,7 +3,7 @@
 //! With the inputs of the failed run, every schedule must fail. With one reading changed, every schedule must pass.
 
 use super::{Decided, Decider, unless_stopped};
-use crate::recorder::{Inputs, Logged, Recorder};
+use crate::recorder::{Inputs, Recorder};
 use crate::script::Reading;
 use crate::shrink::Pair;
 use crate::trials::{Schedule, Stop, Verdict};
@@ -12,9 +12,8 @@ use relive_session::record::Steering;
 use relive_trace::script::source;
 use relive_trace::stalls::{Kind, Visit};
 
-/// The schedules under which a verdict must hold: the plain one, two of PCT, and a random walk.
-const SCHEDULES: [Steering; 4] =
-    [Steering::OtherSeed(1), Steering::OtherSeed(0), Steering::OtherSeed(4), Steering::Plain];
+/// The schedules under which a verdict must hold besides the plain one: two of PCT, and a random walk.
+const SCHEDULES: [Steering; 3] = [Steering::OtherSeed(0), Steering::OtherSeed(4), Steering::OtherSeed(1)];
 /// By how many nanoseconds each variant moves the clocks on. The small steps come first, because they break no limit.
 const SHIFTS: [u64; 8] = [
     500_300_700,
@@ -83,15 +82,21 @@ pub struct ByInput {
     pub next: Option<Visit>,
 }
 
-/// Returns the last run if all schedules give `verdict`.
-fn always(recorder: &mut Recorder<'_>, inputs: &Inputs, verdict: Verdict) -> Result<Option<Logged>, Stop> {
-    let mut last = None;
-    for steering in SCHEDULES {
-        if last.insert(recorder.log(steering, inputs, &[])?).verdict != verdict {
-            return Ok(None);
+/// Whether each schedule passes with `varied` and then fails with `inputs`. A failure comes last, because the program may
+/// have changed its files so that all runs pass.
+fn decides(recorder: &mut Recorder<'_>, inputs: &Inputs, varied: &Inputs) -> Result<bool, Stop> {
+    for (round, steering) in SCHEDULES.into_iter().enumerate() {
+        for (inputs, verdict) in [(varied, Verdict::Passes), (inputs, Verdict::Fails)] {
+            match recorder.log(steering, inputs, &[]) {
+                Ok(logged) if logged.verdict == verdict => {}
+                Ok(_) => return Ok(false),
+                // Three runs have failed by now, and three have passed.
+                Err(Stop::OutOfTime) if round > 0 => return Ok(true),
+                Err(stop) => return Err(stop),
+            }
         }
     }
-    Ok(last)
+    Ok(true)
 }
 
 fn verdict(recorder: &mut Recorder<'_>, inputs: &Inputs) -> Result<Verdict, Stop> {
@@ -104,32 +109,33 @@ fn all_varied(inputs: &Inputs, sources: &[Source], variant: usize) -> Inputs {
 
 pub(super) fn explain(recorder: &mut Recorder<'_>) -> Result<Option<Box<Decided>>, Stop> {
     let inputs = recorder.inputs_from(&Source::ALL.map(Source::ids).concat());
-    if verdict(recorder, &inputs)? != Verdict::Fails {
+    let failing = recorder.log(Steering::Plain, &inputs, &[])?;
+    if failing.verdict != Verdict::Fails || recorder.log(SCHEDULES[2], &inputs, &[])?.verdict != Verdict::Fails {
         return Ok(None);
     }
-    let Some(failing) = always(recorder, &inputs, Verdict::Fails)? else { return Ok(None) };
     let mut sources = Source::ALL.to_vec();
     sources.retain(|&source| source == Source::AtRandom || !source.readings(&inputs).is_empty());
-    for variant in 0..SHIFTS.len() {
-        if verdict(recorder, &all_varied(&inputs, &sources, variant))? != Verdict::Passes {
-            continue;
-        }
-        for &source in &sources {
-            let varied = source.varied(inputs.clone(), variant, 0);
-            let Some(passing) = always(recorder, &varied, Verdict::Passes)? else { continue };
-            // The program may have changed its files, so that all runs pass by now.
-            if verdict(recorder, &inputs)? != Verdict::Fails {
-                return Ok(None);
-            }
+    let Some(variant) = recorder.with_half_the_time(|recorder| passing_variant(recorder, &inputs, &sources))? else {
+        return Ok(None);
+    };
+    for source in sources {
+        let varied = source.varied(inputs.clone(), variant, 0);
+        let passing = recorder.log(Steering::Plain, &varied, &[])?;
+        if passing.verdict == Verdict::Passes && decides(recorder, &inputs, &varied)? {
             let narrowed = unless_stopped(narrow(recorder, &inputs, source, variant))?;
             let decider = Decider::Input(ByInput { source, reading: None, next: None });
-            return Ok(Some(Box::new(narrowed.unwrap_or(Decided {
-                decider,
-                failing: failing.files,
-                passing: passing.files,
-            }))));
+            let whole = Decided { decider, failing: failing.files, passing: passing.files };
+            return Ok(Some(Box::new(narrowed.unwrap_or(whole))));
         }
-        break;
+    }
+    Ok(None)
+}
+
+fn passing_variant(recorder: &mut Recorder<'_>, inputs: &Inputs, sources: &[Source]) -> Result<Option<usize>, Stop> {
+    for variant in 0..SHIFTS.len() {
+        if verdict(recorder, &all_varied(inputs, sources, variant))? == Verdict::Passes {
+            return Ok(Some(variant));
+        }
     }
     Ok(None)
 }

@@ -7,11 +7,15 @@ use crate::recorder::{Inputs, Logged, Recorder};
 use crate::stalls::{Log, Made, Stalls};
 use crate::trials::{Stop, Verdict};
 use relive_trace::script::source;
+use relive_trace::stalls::Action;
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-const PLANS_MAX: usize = 30;
+/// It tries this many plans, and more for as long as that takes little time.
+const PLANS: Range<usize> = 30..120;
+const LITTLE_TIME: Duration = Duration::from_secs(10);
 const TRIES_PER_VISIT: u64 = 2;
 /// Under clocks that are this much slower, relive's cost uses up hardly any of the program's time.
 const CLOCK_DIVISOR: u32 = 16;
@@ -40,13 +44,21 @@ pub(super) fn by_stalls(recorder: &mut Recorder<'_>) -> Result<Option<Box<Decide
     for _ in 0..ROUNDS {
         let plain = trial(recorder, &inputs, &[])?;
         if plain.verdict == Verdict::Passes {
-            return search(recorder, &inputs, plain, recorder.options.max_stall);
+            return search(recorder, &inputs, plain);
         }
     }
     Ok(None)
 }
 
-/// The same for a program with a limit so tight that no recording keeps it, but for one with slower clocks.
+/// Whether a plain run fails if its clocks show what they showed in the failed run. No schedule would pass then.
+pub(super) fn fails_by_times(recorder: &mut Recorder<'_>) -> Result<bool, Stop> {
+    let inputs = recorder.inputs_from(&(0..source::COUNT).collect::<Vec<_>>());
+    let mut readings = inputs.given.iter().flat_map(|given| &given.readings);
+    Ok(readings.any(|reading| reading.source == source::MONOTONIC)
+        && trial(recorder, &inputs, &[])?.verdict == Verdict::Fails)
+}
+
+/// Tries stalls in a program with a limit so tight that no recording keeps it, but for one with slower clocks.
 pub(super) fn under_slow_clocks(recorder: &mut Recorder<'_>) -> Result<Option<Box<Decided>>, Stop> {
     let inputs = recorder.inputs_from(&[source::RANDOM]);
     if trial(recorder, &inputs, &[])?.verdict != Verdict::Fails {
@@ -54,19 +66,14 @@ pub(super) fn under_slow_clocks(recorder: &mut Recorder<'_>) -> Result<Option<Bo
     }
     let usual = recorder.plan.clock_divisor.replace(CLOCK_DIVISOR);
     let decided = trial(recorder, &inputs, &[]).and_then(|plain| match plain.verdict {
-        Verdict::Passes => search(recorder, &inputs, plain, recorder.options.max_stall / CLOCK_DIVISOR),
+        Verdict::Passes => search(recorder, &inputs, plain),
         Verdict::Fails | Verdict::FailsDifferently => Ok(None),
     });
     recorder.plan.clock_divisor = usual;
     decided
 }
 
-fn search(
-    recorder: &mut Recorder<'_>,
-    inputs: &Inputs,
-    plain: Logged,
-    max_stall: Duration,
-) -> Result<Option<Box<Decided>>, Stop> {
+fn search(recorder: &mut Recorder<'_>, inputs: &Inputs, plain: Logged) -> Result<Option<Box<Decided>>, Stop> {
     // A runner has one exit status for all failures, and a stall may break another assertion.
     let usual = lines_in(&plain.files.paths().output())?;
     let lines_of_failure = lines_in(&recorder.found.output)?;
@@ -75,13 +82,21 @@ fn search(
     };
     let mut stalls = Stalls::new(recorder.options.seed, Log::new(plain.visits, &plain.files.paths().trace()));
     let mut attempts_left = ROUNDS;
-    for _ in 0..PLANS_MAX {
-        let Some(planned) = stalls.next(max_stall, &[], TRIES_PER_VISIT) else { continue };
-        let logged = trial(recorder, inputs, &planned.changes)?;
+    // Nothing has held up the failed run for longer than it took.
+    let max_stall =
+        (recorder.options.max_stall / recorder.plan.clock_divisor.unwrap_or(1)).min(recorder.found.elapsed * 2);
+    let longest = Action::Stall(max_stall.as_nanos() as u64);
+    let at_old_place = recorder.found.made.first().filter(|made| made.stall().is_some());
+    let mut first = at_old_place.map(|made| vec![made.visit.with(longest)]);
+    let start = Instant::now();
+    for _ in (0..PLANS.end).take_while(|&count| count < PLANS.start || start.elapsed() < LITTLE_TIME) {
+        let drawn = || Some(stalls.next(max_stall, &[], TRIES_PER_VISIT)?.changes);
+        let Some(changes) = first.take().or_else(drawn) else { continue };
+        let logged = trial(recorder, inputs, &changes)?;
         if logged.verdict == Verdict::Fails && is_same(&lines_in(&logged.files.paths().output())?) {
             // Among so many plans, one confirmation could be luck.
-            let is_likely = confirm(recorder, inputs, &planned.changes)?.is_some();
-            let made = Made::among(&logged.visits, &planned.changes);
+            let is_likely = confirm(recorder, inputs, &changes)?.is_some();
+            let made = Made::among(&logged.visits, &changes);
             let decided = if is_likely { explain(recorder, &made)? } else { None };
             attempts_left -= 1;
             if decided.is_some() || attempts_left == 0 {

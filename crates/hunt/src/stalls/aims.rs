@@ -3,6 +3,7 @@
 use super::log::{Log, rank};
 use super::{Planned, Variation};
 use fastrand::Rng;
+use relive_calls::Order;
 use relive_trace::stalls::{Action, CHANGES_MAX, Change, Kind, NEXT_INTERACTION, NEXT_WAKE_UP, Visit};
 use std::time::Duration;
 
@@ -146,10 +147,16 @@ fn hidden_limit(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Change> {
     Some(visit.with(any_length(random, max_ns)))
 }
 
-/// A reading of the wall clock that follows another one.
+/// A reading of the wall clock that follows another one. The kernel makes one for each change of a file.
 fn later_reading<'a>(log: &'a Log, random: &mut Rng) -> Option<&'a Visit> {
-    let first = log.visits.iter().find(|visit| visit.kind == Kind::WallClock)?;
-    log.draw(random, |visit| (visit.kind == Kind::WallClock && visit != first).into())
+    let changes_name = |number: u64| {
+        matches!(relive_calls::row(number as usize).order, Some(Order::ChangesNames | Order::ByOpenFlags(_)))
+    };
+    let is_reading = |visit: &Visit| {
+        visit.kind == Kind::WallClock || visit.kind == Kind::Release && visit.location.call.is_some_and(changes_name)
+    };
+    let first = log.visits.iter().find(|visit| is_reading(visit))?;
+    log.draw(random, |visit| (is_reading(visit) && visit != first).into())
 }
 
 fn end_of_day(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Planned> {

@@ -24,25 +24,13 @@ pub(super) fn mention(made: &[Made], is_explained: bool) -> Value {
 
 /// Prints the report on the trace in `folder`, and returns it as JSON.
 pub(super) fn show(decider: &Decider, folder: &Path, limit: Limit) -> Value {
-    let mut value = with_report(folder, limit, |report| report.make(decider));
-    value["passing_trace"] = folder.join(PASSING).to_string_lossy().into();
-    value
-}
-
-/// Prints where the hunt's own run had its stalls, when the trials have proved nothing.
-pub(super) fn show_hint(made: &[Made], folder: &Path, limit: Limit) {
-    if !made.is_empty() {
-        message::say("a hint, which no trial has confirmed:");
-        with_report(folder, limit, |report| report.places(made));
-    }
-}
-
-fn with_report<T>(folder: &Path, limit: Limit, work: impl FnOnce(Report<'_>) -> T) -> T {
     let replay_to = |location: &Location| -> Result<Scene> {
         let folder = std::fs::canonicalize(folder)?;
         Ok(scene_at(Replayer::open(&folder, &embedded::runtime()?, Allow::default())?, location)?)
     };
     let complain = |error: &anyhow::Error| message::say(format_args!("can't find a line: {error:#}"));
     let scene_at = &|location: &Location| limit.within(|| replay_to(location)).inspect_err(complain).ok();
-    work(Report { folder, scene_at, site_json: cause::json::site, on_line: message::say })
+    let mut value = Report { folder, scene_at, site_json: cause::json::site, on_line: message::say }.make(decider);
+    value["passing_trace"] = folder.join(PASSING).to_string_lossy().into();
+    value
 }

@@ -6,7 +6,7 @@ use super::report::PASSING;
 use crate::cause::{self, Detail, Request};
 use crate::{embedded, message, output};
 use anyhow::Result;
-use relive_hunt::{Failure, Found, Pair, Shrunk, compare};
+use relive_hunt::{Failure, Pair, Shrunk, compare};
 use relive_timeline::interleaving::{Comparison, Row};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -25,7 +25,7 @@ pub(super) struct Attempt {
 }
 
 /// Prints the report on the trace in `folder`, and returns it as JSON.
-pub(super) fn show(attempt: &Attempt, found: &Found, folder: &Path, limit: Limit, quiet: bool) -> Value {
+pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, limit: Limit, quiet: bool) -> Value {
     let &Attempt { ref shrunk, runs, has_passed } = attempt;
     let (verdict, sentence) = match shrunk {
         Shrunk::Pair(pair) if pair.needs_buffering => {
@@ -71,11 +71,8 @@ pub(super) fn show(attempt: &Attempt, found: &Found, folder: &Path, limit: Limit
     if let Shrunk::Decided(decided) = shrunk {
         report["decider"] = decided::show(&decided.decider, folder, limit);
     }
-    if matches!(shrunk, Shrunk::OutOfTime | Shrunk::DoesNotRepeat(_) | Shrunk::TooLong) {
-        decided::show_hint(&found.made, folder, limit);
-    }
     if !matches!(shrunk, Shrunk::Interrupted(_)) {
-        report["cause"] = show_cause(found.failure, folder, limit, quiet);
+        report["cause"] = show_cause(failure, folder, limit, quiet);
     }
     if shrunk.runs().is_some() {
         message::say(format_args!("the passing run: {}", output::command([folder.join(PASSING).as_os_str()])));

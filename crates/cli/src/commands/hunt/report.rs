@@ -190,7 +190,7 @@ pub(super) fn keep_and_report(
     let (number, process) = name_process(&folder, locks, limit).unwrap_or_default();
     let rank = name_rank(&folder);
     let why = why.map(|why| match why {
-        Why::Schedule(attempt) => explanation::show(attempt, found, &folder, limit, options.quiet),
+        Why::Schedule(attempt) => explanation::show(attempt, found.failure, &folder, limit, options.quiet),
         Why::Matches(attempt) => attempt.show(found.failure, &folder, limit, options.quiet),
     });
     match &replayed {
