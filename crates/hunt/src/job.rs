@@ -285,8 +285,8 @@ impl Job {
     }
 
     /// The stalls and variations that the run has had.
-    pub(super) fn made(&self) -> io::Result<Vec<Made>> {
-        Ok(if self.changes.is_empty() { Vec::new() } else { Made::among(&self.visits()?, &self.changes) })
+    pub(super) fn made(&self, visits: &[Visit]) -> Vec<Made> {
+        Made::among(visits, &self.changes)
     }
 
     pub(super) fn found(&self, failure: Failure) -> io::Result<Found> {
@@ -297,7 +297,7 @@ impl Job {
             trace: self.files.trace(),
             output: self.files.output(),
             doubt: None,
-            made: self.made()?,
+            made: self.made(&self.visits()?),
             process_keys: self.script.as_ref().map_or(Ok(Vec::new()), Script::process_keys)?,
             plan: self.plan.clone(),
             started: SystemTime::now() - self.elapsed(),

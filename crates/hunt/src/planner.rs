@@ -61,7 +61,8 @@ impl Planner {
 
     /// Learns from a run that has passed.
     pub(super) fn learn(&mut self, job: &Job, summary: &mut Summary) -> io::Result<()> {
-        let made = job.made()?;
+        let visits = job.visits()?;
+        let made = job.made(&visits);
         log::debug!("run {} has passed after {:?}, with {} changes", job.run, job.elapsed(), made.len());
         let stalled: Duration = made.iter().filter_map(super::Made::stall).sum();
         summary.longest_stall = summary.longest_stall.max(stalled);
@@ -78,9 +79,12 @@ impl Planner {
             self.seeds_used = self.seeds_used.max(1);
         } else if job.plan.steering == Steering::Plain || job.plan.steering == Steering::Stalls && stalled.is_zero() {
             self.longest_plain_run = self.longest_plain_run.max(Some(running));
-            self.stalls.log = Log::new(job.visits()?, &job.files.trace());
+            let earlier = std::mem::replace(&mut self.stalls.log, Log::new(visits, &job.files.trace()));
+            self.stalls.log.compare_with(&earlier.visits);
             summary.longest_sleep = self.stalls.log.longest_sleep();
             summary.variations = self.stalls.log.variations();
+        } else if !visits.is_empty() {
+            self.stalls.log.compare_with(&visits);
         }
         Ok(())
     }
@@ -88,7 +92,7 @@ impl Planner {
     fn next_changes(&mut self, options: &HuntOptions<'_>) -> Option<Planned> {
         let is_long = self.longest_plain_run > Some(LONG_RUN);
         let turn = self.runs % RUNS_PER_STALLED_RUN;
-        let has_turn = if is_long { turn != 1 } else { turn == 0 };
+        let has_turn = if is_long { turn != 1 || !self.stalls.log.has_threads() } else { turn == 0 };
         if !has_turn || self.time_stalled > self.time_running / 2 + STALLS_MARGIN {
             return None;
         }

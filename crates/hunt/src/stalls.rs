@@ -93,17 +93,25 @@ pub(super) struct Stalls {
     random: Rng,
     /// How often each aim has been tried at a place, and at one visit to it.
     tries: HashMap<(Aim, u64, Option<u64>), u64>,
+    /// How often it has been each aim's turn.
+    turns: HashMap<Aim, u64>,
 }
 
 impl Stalls {
     pub(super) fn new(seed: u64, log: Log) -> Self {
-        Self { log, random: Rng::with_seed(seed), tries: HashMap::new() }
+        Self { log, random: Rng::with_seed(seed), tries: HashMap::new(), turns: HashMap::new() }
     }
 
     /// Plans a run, unless the visits that come up have been tried `tries_max` times.
     pub(super) fn next(&mut self, max_stall: Duration, variations: &[Variation], tries_max: u64) -> Option<Planned> {
         let max_ns = max_stall.as_nanos().try_into().unwrap_or(u64::MAX);
-        for aim in Aim::shuffled(&mut self.random, max_ns, variations) {
+        let aims = Aim::allowed(max_ns, variations);
+        let round: u64 = aims.iter().map(|(_, weight)| weight).sum();
+        for _ in 0..round {
+            // A hunt of ten runs cannot leave the shares to chance.
+            let due = |(aim, weight): &&(Aim, u64)| (self.turns.get(aim).unwrap_or(&0) + 1) * round / weight;
+            let &(aim, _) = aims.iter().min_by_key(due)?;
+            *self.turns.entry(aim).or_default() += 1;
             let keys = |Change { place, number, .. }| [(aim, place, Some(number)), (aim, place, None)];
             let tries = |planned: &Planned| keys(planned.changes[0]).map(|key| *self.tries.get(&key).unwrap_or(&0));
             let drawn = (0..DRAWS).filter_map(|_| aim.draw(&self.log, &mut self.random, max_ns));

@@ -93,6 +93,7 @@ fn search(recorder: &mut Recorder<'_>, inputs: &Inputs, plain: Logged) -> Result
         let drawn = || Some(stalls.next(max_stall, &[], TRIES_PER_VISIT)?.changes);
         let Some(changes) = first.take().or_else(drawn) else { continue };
         let logged = trial(recorder, inputs, &changes)?;
+        stalls.log.compare_with(&logged.visits);
         if logged.verdict == Verdict::Fails && is_same(&lines_in(&logged.files.paths().output())?) {
             // Among so many plans, one confirmation could be luck.
             let is_likely = confirm(recorder, inputs, &changes)?.is_some();

@@ -1,10 +1,11 @@
 //! The kinds of mistake that stalls and variations look for, and how a plan for each is drawn.
 
-use super::log::{Log, rank};
+use super::log::Log;
 use super::{Planned, Variation};
 use fastrand::Rng;
 use relive_calls::Order;
 use relive_trace::stalls::{Action, CHANGES_MAX, Change, Kind, NEXT_INTERACTION, NEXT_WAKE_UP, Visit};
+use std::cmp::Reverse;
 use std::time::Duration;
 
 const MILLISECOND: u64 = 1_000_000;
@@ -17,7 +18,7 @@ const HANDOVER_NS: u64 = 12 * MILLISECOND;
 /// How often a draw goes on that has met the wait of a thread that only wakes up at regular times.
 const PERIODIC_CHANCE: f64 = 0.05;
 /// Into how many stalls the time of a slow thread is divided.
-const SERIES_LENGTHS: [u64; 4] = [8, 16, 16, CHANGES_MAX as u64];
+const SERIES_LENGTHS: [u64; 5] = [2, 8, 16, 16, CHANGES_MAX as u64];
 /// A folder with less than this has at most one entry besides `.` and `..`.
 const FOLDER_BYTES_MIN: u64 = 96;
 
@@ -26,8 +27,6 @@ const OF_WORKER: [(Kind, f64); 5] =
     [(Kind::Start, 3.0), (Kind::Woken, 3.0), (Kind::Release, 3.0), (Kind::AfterWake, 3.0), (Kind::Point, 2.0)];
 const OF_PROCESS: [(Kind, f64); 5] =
     [(Kind::Release, 4.0), (Kind::Acquire, 2.0), (Kind::Start, 1.0), (Kind::AfterWake, 1.0), (Kind::Woken, 1.0)];
-const OF_SLOW_THREAD: [(Kind, f64); 4] =
-    [(Kind::AfterWake, 4.0), (Kind::Release, 3.0), (Kind::Woken, 2.0), (Kind::Start, 1.0)];
 const OF_TIMED_WORK: [(Kind, f64); 5] =
     [(Kind::Woken, 3.0), (Kind::OtherClock, 3.0), (Kind::WallClock, 2.0), (Kind::Start, 1.0), (Kind::Release, 1.0)];
 
@@ -46,19 +45,23 @@ pub(super) enum Aim {
     Vary(Variation),
 }
 
-const WEIGHTS: [(Aim, f64); 5] = [
-    (Aim::SlowThread, 6.0),
-    (Aim::LateWork, 6.0),
-    (Aim::OrderOfProcesses, 3.0),
-    (Aim::HiddenLimit, 3.0),
-    (Aim::EndOfSecond, 1.0),
+const WEIGHTS: [(Aim, u64); 5] = [
+    (Aim::LateWork, 8),
+    (Aim::SlowThread, 6),
+    (Aim::HiddenLimit, 3),
+    (Aim::OrderOfProcesses, 3),
+    (Aim::EndOfSecond, 1),
 ];
-const WEIGHT_OF_VARIATION: f64 = 6.0;
+const WEIGHT_OF_VARIATION: u64 = 6;
 
 /// Half of the stalls take `most_ns`. Among the others, each order of magnitude is as likely as another.
 fn any_length(random: &mut Rng, most_ns: u64) -> Action {
     let halvings = if random.bool() { 0 } else { random.u32(..=(most_ns / MARGIN_NS).max(1).ilog2()) };
     Action::Stall(most_ns >> halvings)
+}
+
+fn order_of(visit: &Visit) -> Option<Order> {
+    relive_calls::row(visit.location.call? as usize).order
 }
 
 fn draw_wait<'a>(log: &'a Log, random: &mut Rng, max_ns: u64) -> Option<&'a Visit> {
@@ -81,12 +84,14 @@ fn late_work(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Vec<Change>> {
     // The work may be done before the wait begins.
     let before_ns = MARGIN_NS << random.u32(..4);
     let window = wait.start_ns.saturating_sub(before_ns)..deadline_ns.min(wait.end_ns.saturating_add(MARGIN_NS));
-    let is_meanwhile =
-        |visit: &Visit| visit.location.thread != wait.location.thread && window.contains(&visit.start_ns);
+    let is_own = |visit: &Visit| visit.location.thread == wait.location.thread;
+    // An event loop does the work itself.
+    let is_event_loop = order_of(wait) == Some(Order::Awaits);
+    let is_meanwhile = |visit: &Visit| (is_event_loop || !is_own(visit)) && window.contains(&visit.start_ns);
     let visit = log.draw_by_kind(random, &OF_WORKER, is_meanwhile)?;
     let needed_ns = (deadline_ns - visit.start_ns).max(wait.limit_ns);
     let length_ns = needed_ns.saturating_add(MARGIN_NS << random.u32(..3)).min(max_ns);
-    let may_hold_lock = visit.location.ip != 0 && visit.kind != Kind::Start;
+    let may_hold_lock = visit.location.ip != 0 && visit.kind != Kind::Start && !is_own(visit);
     // The other thread may need that lock to begin its wait.
     let chance = if visit.start_ns < wait.start_ns { 0.75 } else { 0.25 };
     if may_hold_lock && max_ns > 2 * HANDOVER_NS && random.f64() < chance {
@@ -101,22 +106,16 @@ fn late_work(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Vec<Change>> {
 
 fn slow_thread(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Vec<Change>> {
     let since_ns = log.second_thread_ns()?.saturating_sub(MARGIN_NS);
-    let mut target = log.draw_by_kind(random, &OF_SLOW_THREAD, |visit| visit.start_ns >= since_ns)?;
+    let may_matter = |visit: &Visit| visit.kind.is_interaction() && visit.start_ns >= since_ns;
+    let target = log.draw(random, |visit| if may_matter(visit) { log.weight_of_thread(visit) } else { 0.0 })?;
     // The busiest thread tends to be the one that makes the test's assertions.
-    if random.bool() {
-        let busiest = log.busiest_thread(target.location.process);
-        let of_busiest = log.visits.iter().filter(|it| Some(it.location.thread) == busiest && it.kind.is_interaction());
-        let later = of_busiest.filter(|visit| visit.start_ns >= since_ns);
-        target = later.min_by_key(|visit| visit.start_ns.abs_diff(target.start_ns)).unwrap_or(target);
-    }
-    let is_own = |visit: &&Visit| visit.location.thread == target.location.thread && visit.kind.is_interaction();
-    let own: Vec<&Visit> = log.visits.iter().filter(is_own).filter(|visit| visit.start_ns >= since_ns).collect();
+    let thread = if random.bool() { log.busiest_thread(target.location.process)? } else { target.location.thread };
+    let own: Vec<(&Visit, u32)> = log.interactions(thread).filter(|(visit, _)| may_matter(visit)).collect();
+    let index = (0..own.len()).min_by_key(|&index| own[index].0.start_ns.abs_diff(target.start_ns))?;
     // A stall can lead to interactions that the log does not have.
     let count = random.choice(SERIES_LENGTHS)?.min(2 * own.len() as u64);
-    let index = own.iter().position(|&visit| visit == target)?;
-    let earlier = &own[index.saturating_sub(count as usize / 2)..=index];
-    // The first visit to a place is the most likely to come again.
-    let first = earlier.iter().min_by_key(|visit| visit.number)?;
+    let earlier = &own[index.saturating_sub(random.usize(..=count as usize / 2))..=index];
+    let (first, _) = earlier.iter().min_by_key(|&&(visit, repeats)| (Reverse(repeats), visit.number))?;
     let action = Action::Stall((max_ns / count).min(log.length_ns + MILLISECOND));
     let further = (1..count).map(|_| Change { place: NEXT_INTERACTION, number: 0, action });
     Some([first.with(action)].into_iter().chain(further).collect())
@@ -149,12 +148,9 @@ fn hidden_limit(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Change> {
 
 /// A reading of the wall clock that follows another one. The kernel makes one for each change of a file.
 fn later_reading<'a>(log: &'a Log, random: &mut Rng) -> Option<&'a Visit> {
-    let changes_name = |number: u64| {
-        matches!(relive_calls::row(number as usize).order, Some(Order::ChangesNames | Order::ByOpenFlags(_)))
-    };
-    let is_reading = |visit: &Visit| {
-        visit.kind == Kind::WallClock || visit.kind == Kind::Release && visit.location.call.is_some_and(changes_name)
-    };
+    let changes_name = |visit: &Visit| matches!(order_of(visit), Some(Order::ChangesNames | Order::ByOpenFlags(_)));
+    let is_reading =
+        |visit: &Visit| visit.kind == Kind::WallClock || visit.kind == Kind::Release && changes_name(visit);
     let first = log.visits.iter().find(|visit| is_reading(visit))?;
     log.draw(random, |visit| (is_reading(visit) && visit != first).into())
 }
@@ -179,15 +175,14 @@ fn other_order(log: &Log, random: &mut Rng) -> Option<Change> {
 }
 
 impl Aim {
-    /// The aims that the options allow, in a random order that follows their weights.
-    pub(super) fn shuffled(random: &mut Rng, max_ns: u64, variations: &[Variation]) -> Vec<Self> {
+    /// The aims that the options allow, with their weights.
+    pub(super) fn allowed(max_ns: u64, variations: &[Variation]) -> Vec<(Self, u64)> {
         let mut aims: Vec<_> =
             variations.iter().map(|&variation| (Self::Vary(variation), WEIGHT_OF_VARIATION)).collect();
         if max_ns > 0 {
             aims.extend(WEIGHTS);
         }
-        aims.sort_by_cached_key(|&(_, weight)| rank(random, weight));
-        aims.into_iter().map(|(aim, _)| aim).collect()
+        aims
     }
 
     /// A random plan whose stalls take at most `max_ns`. `None` if the draw has met nothing that suits the aim.

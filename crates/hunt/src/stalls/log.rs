@@ -18,7 +18,7 @@ const PERIODS_MIN: usize = 4;
 
 #[derive(Debug, Default)]
 pub(crate) struct Log {
-    pub(super) visits: Vec<Visit>,
+    pub(crate) visits: Vec<Visit>,
     /// The runners, compilers and linkers, unless the run has nothing else: then such a tool is under test.
     pub(crate) tools: Vec<String>,
     /// The time of the first visit of any process, and how much later the last one came.
@@ -29,6 +29,10 @@ pub(crate) struct Log {
     /// The number of visits to each place.
     counts: HashMap<u64, u32>,
     periodic_threads: HashSet<u32>,
+    /// The time of each thread's first visit.
+    starts_ns: HashMap<u32, u64>,
+    /// For each visit, the number of runs that have made it.
+    repeats: Vec<u32>,
 }
 
 fn tools_among(members: &[Member]) -> Vec<String> {
@@ -65,7 +69,7 @@ fn periodic_threads(visits: &[Visit]) -> HashSet<u32> {
 }
 
 /// Draws a key by which things with these weights can be sorted into a random order.
-pub(super) fn rank(random: &mut Rng, weight: f64) -> u64 {
+fn rank(random: &mut Rng, weight: f64) -> u64 {
     // The least of several exponential variables is each one with a probability that follows its rate.
     ((1.0 - random.f64()).ln().abs() / weight).to_bits()
 }
@@ -85,6 +89,8 @@ impl Log {
             *counts.entry(visit.place).or_default() += 1;
         }
         Self {
+            starts_ns: visits.iter().rev().map(|visit| (visit.location.thread, visit.start_ns)).collect(),
+            repeats: vec![1; visits.len()],
             shared_objects: shared_objects(&visits),
             periodic_threads: periodic_threads(&visits),
             visits,
@@ -93,6 +99,35 @@ impl Log {
             length_ns,
             counts,
         }
+    }
+
+    /// Notes which visits another run has made too. A plan for one that seldom comes would waste its run.
+    pub(crate) fn compare_with(&mut self, others: &[Visit]) {
+        let others: HashSet<(u64, u64)> = others.iter().map(|visit| (visit.place, visit.number)).collect();
+        for (visit, repeats) in self.visits.iter().zip(&mut self.repeats) {
+            *repeats += u32::from(others.contains(&(visit.place, visit.number)));
+        }
+    }
+
+    /// The interactions of `thread`, each with the number of runs that have made it.
+    pub(super) fn interactions(&self, thread: u32) -> impl Iterator<Item = (&Visit, u32)> {
+        let all = self.visits.iter().zip(self.repeats.iter().copied());
+        all.filter(move |(visit, _)| visit.location.thread == thread && visit.kind.is_interaction())
+    }
+
+    /// Whether a process has a second thread, and so more than one schedule.
+    pub(crate) fn has_threads(&self) -> bool {
+        self.visits.iter().map(|visit| visit.location.process).collect::<HashSet<_>>().len() < self.starts_ns.len()
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "a weight need not be exact")]
+    fn weight_at(&self, time_ns: u64) -> f64 {
+        FIRST_WEIGHT + (time_ns.saturating_sub(self.start_ns) as f64 / (self.length_ns + 1) as f64).powi(2)
+    }
+
+    /// A runtime starts its threads before the test does.
+    pub(super) fn weight_of_thread(&self, visit: &Visit) -> f64 {
+        self.weight_at(self.starts_ns[&visit.location.thread])
     }
 
     pub(super) fn count(&self, visit: &Visit) -> f64 {
@@ -119,16 +154,14 @@ impl Log {
     }
 
     /// Draws a visit by its `weight`. All visits to a place together count as one, and late ones count more.
-    #[expect(clippy::cast_precision_loss, reason = "a weight need not be exact")]
     pub(super) fn draw(&self, random: &mut Rng, weight: impl Fn(&Visit) -> f64) -> Option<&Visit> {
-        let lateness =
-            |visit: &Visit| visit.start_ns.saturating_sub(self.start_ns) as f64 / (self.length_ns + 1) as f64;
-        let weighted = self.visits.iter().map(|visit| (visit, weight(visit))).filter(|&(_, weight)| weight > 0.0);
+        let all = self.visits.iter().zip(&self.repeats);
+        let weighted = all.map(|(visit, &repeats)| (visit, weight(visit) * f64::from(repeats).powi(2)));
         let key = |&(visit, weight): &(&Visit, f64)| {
             let of_thread = if self.is_periodic(visit) { PERIODIC_WEIGHT } else { 1.0 };
-            rank(random, weight * of_thread * (FIRST_WEIGHT + lateness(visit).powi(2)) / self.count(visit))
+            rank(random, weight * of_thread * self.weight_at(visit.start_ns) / self.count(visit))
         };
-        weighted.min_by_key(key).map(|(visit, _)| visit)
+        weighted.filter(|&(_, weight)| weight > 0.0).min_by_key(key).map(|(visit, _)| visit)
     }
 
     /// Draws one of `kinds` by its weight, and then a visit of that kind. A runtime has far more points than starts.
