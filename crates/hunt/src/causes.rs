@@ -17,6 +17,8 @@ use std::time::{Duration, Instant};
 
 /// One stall is easier to understand than more preemptions than this.
 const CLEAR_PREEMPTIONS: usize = 3;
+/// With longer runs, a stall that explains the failure is not worth a hundred more trials.
+const SLOW_RUN: Duration = Duration::from_secs(2);
 
 /// What decides a failure, if that is not the schedule.
 #[derive(Debug)]
@@ -103,7 +105,8 @@ fn search(recorder: &mut Recorder<'_>, summary: &Summary) -> Result<Shrunk, Stop
 /// Shows a stall as a preemption if it is no more than that.
 fn clearest(recorder: &mut Recorder<'_>, decided: Box<Decided>) -> Result<Shrunk, Stop> {
     let is_preemption = matches!(&decided.decider, Decider::Changes(it) if it.may_be_preemption());
-    let pair = if is_preemption { unless_stopped(as_preemption(recorder))? } else { None };
+    let is_quick = recorder.found.elapsed < SLOW_RUN;
+    let pair = if is_preemption && is_quick { unless_stopped(as_preemption(recorder))? } else { None };
     Ok(pair.map_or(Shrunk::Decided(decided), Shrunk::Pair))
 }
 

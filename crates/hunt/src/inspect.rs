@@ -16,6 +16,7 @@ use relive_trace::script::ThreadRun;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::time::Instant;
 
 /// Why two runs could not be compared.
 #[derive(Debug, thiserror::Error)]
@@ -70,8 +71,16 @@ fn inspections(pair: &Pair) -> ([Inspection; 2], usize) {
     (both, before.len())
 }
 
-fn steps(trace: &Path, runtime: &Runtime, inspection: Inspection) -> Result<Steps, InspectError> {
+fn steps(
+    trace: &Path,
+    runtime: &Runtime,
+    inspection: Inspection,
+    deadline: Option<Instant>,
+) -> Result<Steps, InspectError> {
     let mut replayer = Replayer::open(trace, runtime, Allow::default())?;
+    if let Some(deadline) = deadline {
+        replayer = replayer.until(deadline);
+    }
     let logs = EventLogs::create(trace)?;
     let process = inspection.process;
     replayer.instrument_mut().inspection = Some(inspection);
@@ -95,12 +104,17 @@ fn unless_unknown<T: Default>(result: Result<T, LogicalError>) -> Result<T, Insp
 /// Compares the runs of `pair`, whose traces are now in `traces`, and marks the decisive switch in the failing one.
 ///
 /// # Errors
-/// [`InspectError`] if a trace does not replay.
-pub fn compare(pair: &Pair, traces: [&Path; 2], runtime: &Runtime) -> Result<Comparison, InspectError> {
+/// [`InspectError`] if a trace does not replay by the `deadline`.
+pub fn compare(
+    pair: &Pair,
+    traces: [&Path; 2],
+    runtime: &Runtime,
+    deadline: Option<Instant>,
+) -> Result<Comparison, InspectError> {
     let (inspections, decisive) = inspections(pair);
     let replay_both = |ranges: &[Range<u64>]| -> Result<[Steps; 2], InspectError> {
         let replay = |run: usize| {
-            steps(traces[run], runtime, Inspection { ranges: ranges.to_vec(), ..inspections[run].clone() })
+            steps(traces[run], runtime, Inspection { ranges: ranges.to_vec(), ..inspections[run].clone() }, deadline)
         };
         Ok([replay(0)?, replay(1)?])
     };
@@ -129,8 +143,12 @@ pub fn compare(pair: &Pair, traces: [&Path; 2], runtime: &Runtime) -> Result<Com
         }
     } else if language == Some(Language::Java) && comparison.failing.iter().all(|row| row.source.is_none()) {
         // Steps inside the virtual machine mean nothing to its user.
-        comparison.failing.clear();
-        comparison.passing.clear();
+        comparison.failing.retain(|row| row.is_decisive);
+        comparison.passing.retain(|row| row.is_decisive);
+        let site = visit::preemption(open(0)?, &pair.failing.thread_runs[pair.last_common]);
+        for rows in [&mut comparison.failing, &mut comparison.passing] {
+            visit::place_at(rows, site.as_ref());
+        }
     }
     if let Some(mark) = &comparison.mark {
         relive_store::decisive_switch::save(traces[0], mark)?;

@@ -218,6 +218,9 @@ impl Report<'_> {
             self.say("so ", &call, &format!("came first with its {}()", call_name(&call).unwrap_or("call")))
         });
         match changes.passes_with {
+            shorter if changes.made.len() > 1 && !shorter.is_zero() => {
+                self.line(format!("with a last stall of {}, the program passes", length(shorter)));
+            }
             Duration::ZERO => self.line("without that, the program passes"),
             shorter => self.line(format!("with a stall of {}, the program passes", length(shorter))),
         }

@@ -1,12 +1,16 @@
-//! Visits the moments of a shrunk run, for what its event log cannot have: the numbers of goroutines, and Python's lines.
+//! Visits the moments of a shrunk run, for what its event log cannot have: the numbers of goroutines, and the lines of Python and Java.
 
 use relive_analyses::logical::{self, LogicalError, Reader};
+use relive_analyses::why::{Site, scene_at};
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::Inspector;
+use relive_findings::frames;
 use relive_host::launch::signals::BlockedSignals;
 use relive_session::replay::Replayer;
 use relive_timeline::interleaving::{Line, Row};
 use relive_trace::control::debugger::Moment;
+use relive_trace::script::ThreadRun;
+use relive_trace::stalls::Location;
 use std::collections::BTreeMap;
 
 /// The interpreter makes at least one tick for each bytecode, and hardly any line has fewer bytecodes than this.
@@ -48,6 +52,26 @@ pub(super) fn name_threads(replayer: Replayer, process: u32, rows: &mut [Row]) -
         }
         Ok(())
     })
+}
+
+/// Where `thread_run` is preempted, if that has a line.
+pub(super) fn preemption(replayer: Replayer, thread_run: &ThreadRun) -> Option<Site> {
+    let &ThreadRun { process, ticket, run_ticks, preemption, .. } = thread_run;
+    let location =
+        Location { process, ticket: Some(ticket), count: run_ticks, ip: preemption?.ip, ..Location::default() };
+    Some(scene_at(replayer, &location).ok()?.site).filter(|site| site.place.line.is_some())
+}
+
+/// Keeps the `rows` of the thread at `site`, and gives them its line.
+pub(super) fn place_at(rows: &mut Vec<Row>, site: Option<&Site>) {
+    let Some(site) = site else { return rows.clear() };
+    rows.retain(|row| row.thread == site.thread);
+    for row in rows {
+        row.logical_thread.clone_from(&site.logical_thread);
+        row.location = frames::short_location(&site.place);
+        row.file.clone_from(&site.place.file);
+        row.line = site.place.line;
+    }
 }
 
 /// The lines that the interpreter executes around the moment `ticks` after the start of the thread run `ticket`.

@@ -64,7 +64,8 @@ pub fn scene_at(replayer: Replayer, location: &Location) -> Result<Scene, WhyErr
     let replayer = &logical::for_process(replayer, location.process)?;
     inspect(replayer, location.process, &|_| {}, |mut inspector, _| {
         let at = moment(&mut inspector, location)?;
-        if inspector.go_to(at)?.thread != location.thread {
+        // A point is exact, but the last call before a moment may be another thread's.
+        if inspector.go_to(at)?.thread != location.thread && location.ip == 0 {
             return Err(EngineError::Unrepeatable.into());
         }
         let layout = Layout::new(replayer, inspector.mappings()?);

@@ -289,8 +289,10 @@ impl Search<'_, '_> {
 
     fn expired_wait(&self, stall: &Visit) -> Option<Visit> {
         let needed_ns = self.shorter.as_ref().map_or(0, |(length_ns, _)| *length_ns);
+        let periodic = stalls::periodic_threads(&self.failing.visits);
         let has_expired_meanwhile = |wait: &&Visit| {
             wait.has_expired()
+                && !periodic.contains(&wait.location.thread)
                 && wait.location.thread != stall.location.thread
                 && (stall.start_ns..=stall.end_ns).contains(&wait.start_ns.saturating_add(wait.limit_ns))
         };

@@ -15,7 +15,7 @@ const LIMIT_MIN_NS: u64 = MILLISECOND * 9 / 10;
 const MARGIN_NS: u64 = 20 * MILLISECOND;
 /// Python takes its interpreter lock from a thread after 5 ms.
 const HANDOVER_NS: u64 = 12 * MILLISECOND;
-/// How often a draw goes on that has met the wait of a thread that only wakes up at regular times.
+/// How often late work may concern a thread that only wakes up at regular times.
 const PERIODIC_CHANCE: f64 = 0.05;
 /// Into how many stalls the time of a slow thread is divided.
 const SERIES_LENGTHS: [u64; 5] = [2, 8, 16, 16, CHANGES_MAX as u64];
@@ -76,22 +76,33 @@ fn draw_wait<'a>(log: &'a Log, random: &mut Rng, max_ns: u64) -> Option<&'a Visi
 
 fn late_work(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Vec<Change>> {
     let wait = draw_wait(log, random, max_ns)?;
-    // The run is better spent on another aim.
-    if log.is_periodic(wait) && random.f64() > PERIODIC_CHANCE {
+    let takes_periodic = random.f64() < PERIODIC_CHANCE;
+    if log.is_periodic(wait) && !takes_periodic {
         return None;
     }
     let deadline_ns = wait.start_ns.saturating_add(wait.limit_ns);
     // The work may be done before the wait begins.
     let before_ns = MARGIN_NS << random.u32(..4);
-    let window = wait.start_ns.saturating_sub(before_ns)..deadline_ns.min(wait.end_ns.saturating_add(MARGIN_NS));
+    let mut window = wait.start_ns.saturating_sub(before_ns)..deadline_ns.min(wait.end_ns.saturating_add(MARGIN_NS));
+    let has_lock = log.with_interpreter_lock.contains(&wait.location.process);
+    // Most stalls before the waiting thread's last wake-up would hold up that thread too.
+    if !has_lock && random.f64() < 0.75 {
+        let earlier = log.interactions(wait.location.thread).take_while(|(visit, _)| visit.start_ns < wait.start_ns);
+        let woken = earlier.filter(|(visit, _)| visit.kind == Kind::Woken).last();
+        window.start = woken.map_or(window.start, |(visit, _)| visit.start_ns.max(window.start));
+    }
     let is_own = |visit: &Visit| visit.location.thread == wait.location.thread;
     // An event loop does the work itself.
     let is_event_loop = order_of(wait) == Some(Order::Awaits);
-    let is_meanwhile = |visit: &Visit| (is_event_loop || !is_own(visit)) && window.contains(&visit.start_ns);
+    let is_meanwhile = |visit: &Visit| {
+        window.contains(&visit.start_ns)
+            && (is_event_loop || !is_own(visit))
+            && (takes_periodic || !log.is_periodic(visit))
+    };
     let visit = log.draw_by_kind(random, &OF_WORKER, is_meanwhile)?;
     let needed_ns = (deadline_ns - visit.start_ns).max(wait.limit_ns);
     let length_ns = needed_ns.saturating_add(MARGIN_NS << random.u32(..3)).min(max_ns);
-    let may_hold_lock = visit.location.ip != 0 && visit.kind != Kind::Start && !is_own(visit);
+    let may_hold_lock = has_lock && visit.location.ip != 0 && visit.kind != Kind::Start && !is_own(visit);
     // The other thread may need that lock to begin its wait.
     let chance = if visit.start_ns < wait.start_ns { 0.75 } else { 0.25 };
     if may_hold_lock && max_ns > 2 * HANDOVER_NS && random.f64() < chance {

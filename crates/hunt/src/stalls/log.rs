@@ -7,6 +7,7 @@ use relive_store::process_tree::{self, Member, Origin};
 use relive_trace::recording::Recording;
 use relive_trace::stalls::{Kind, Location, Visit};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
@@ -14,7 +15,10 @@ use std::time::Duration;
 const FIRST_WEIGHT: f64 = 0.15;
 /// The factor for the visits of a thread that wakes up at regular times, as those of a runtime do.
 const PERIODIC_WEIGHT: f64 = 0.05;
-const PERIODS_MIN: usize = 4;
+/// With fewer waits than this, a thread is periodic only if its last one was cut short, as by the end of its process.
+const MANY_PERIODS: usize = 8;
+/// The limit with which a thread waits for Python's interpreter lock.
+const SWITCH_INTERVAL_NS: Range<u64> = 4_500_000..5_000_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Log {
@@ -26,6 +30,8 @@ pub(crate) struct Log {
     pub(super) length_ns: u64,
     /// What one process changes and another one uses.
     pub(super) shared_objects: HashSet<u64>,
+    /// The processes in which only one thread at a time runs the program's code.
+    pub(super) with_interpreter_lock: HashSet<u32>,
     /// The number of visits to each place.
     counts: HashMap<u64, u32>,
     periodic_threads: HashSet<u32>,
@@ -51,19 +57,23 @@ fn shared_objects(visits: &[Visit]) -> HashSet<u64> {
     calls().filter(is_shared).map(|it| it.object).collect()
 }
 
-/// The threads, other than the first of a process, that spend most of its life in waits that expire at one place.
-fn periodic_threads(visits: &[Visit]) -> HashSet<u32> {
+/// The threads, other than the first of a process, that spend most of its life in repeated waits at one place.
+pub(crate) fn periodic_threads(visits: &[Visit]) -> HashSet<u32> {
     let firsts: HashMap<u32, &Visit> = visits.iter().rev().map(|visit| (visit.location.process, visit)).collect();
     let ends_ns: HashMap<u32, u64> = visits.iter().map(|visit| (visit.location.process, visit.start_ns)).collect();
     let mut waits: HashMap<(u32, u64), Vec<&Visit>> = HashMap::new();
-    for wait in visits.iter().filter(|visit| visit.has_expired()) {
+    for wait in visits.iter().filter(|visit| visit.kind == Kind::Wait) {
         waits.entry((wait.location.thread, wait.place)).or_default().push(wait);
     }
     let is_periodic = |waits: &&Vec<&Visit>| {
-        let Location { process, thread, .. } = waits[0].location;
+        let Some((last, earlier @ [_, ..])) = waits.split_last() else { return false };
+        let Location { process, thread, .. } = last.location;
         let life_ns = ends_ns[&process].saturating_sub(firsts[&process].start_ns);
-        let waited_ns: u64 = waits.iter().map(|wait| wait.length_ns()).sum();
-        thread != firsts[&process].location.thread && waits.len() >= PERIODS_MIN && waited_ns > life_ns / 2
+        let expired_ns: u64 = earlier.iter().filter(|wait| wait.has_expired()).map(|wait| wait.length_ns()).sum();
+        let is_endless = expired_ns > 0 && (!last.has_expired() || earlier.len() >= MANY_PERIODS);
+        thread != firsts[&process].location.thread
+            && is_endless
+            && expired_ns.saturating_add(last.limit_ns) > life_ns / 2
     };
     waits.values().filter(is_periodic).map(|waits| waits[0].location.thread).collect()
 }
@@ -88,7 +98,11 @@ impl Log {
         for visit in &visits {
             *counts.entry(visit.place).or_default() += 1;
         }
+        let pythons = members.iter().filter(|member| program_names::Kind::Python.includes(&member.name()));
+        let asks_for_lock = |visit: &&Visit| visit.kind == Kind::Wait && SWITCH_INTERVAL_NS.contains(&visit.limit_ns);
+        let askers = visits.iter().filter(asks_for_lock).map(|visit| visit.location.process);
         Self {
+            with_interpreter_lock: pythons.map(|member| member.index).chain(askers).collect(),
             starts_ns: visits.iter().rev().map(|visit| (visit.location.thread, visit.start_ns)).collect(),
             repeats: vec![1; visits.len()],
             shared_objects: shared_objects(&visits),

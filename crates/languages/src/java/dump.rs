@@ -55,6 +55,7 @@ impl<'a> Object<'a> {
 #[derive(Debug, Default)]
 struct Thread<'a> {
     name: &'a str,
+    native: Option<String>,
     state: &'a str,
     is_in_native_code: bool,
     /// Its native thread does not wait for another one. Its state is out of date if it has just been woken.
@@ -187,8 +188,14 @@ pub(super) fn threads(text: &str, natives: &[NativeThread]) -> Vec<LogicalThread
     for line in text.lines() {
         if let Some((name, heading)) = line.strip_prefix('"').and_then(|rest| rest.rsplit_once("\" #")) {
             let id = native_id(heading);
-            let is_awake = natives.iter().any(|native| Some(native.id) == id && native.awaited.is_none());
-            threads.push(Thread { name, is_awake, ..Thread::default() });
+            let native = natives.iter().find(|native| Some(native.id) == id);
+            let is_awake = native.is_some_and(|native| native.awaited.is_none());
+            threads.push(Thread {
+                name,
+                native: native.map(|native| native.name.clone()),
+                is_awake,
+                ..Thread::default()
+            });
         } else if let Some(thread) = threads.last_mut() {
             thread.read(line);
         }
@@ -196,6 +203,7 @@ pub(super) fn threads(text: &str, natives: &[NativeThread]) -> Vec<LogicalThread
     threads.iter_mut().for_each(Thread::correct);
     let logical = |(index, thread): (usize, &Thread<'_>)| LogicalThread {
         name: name_of(&threads, index),
+        native: thread.native.clone(),
         stack: thread.stack.clone(),
         role: thread.role(),
         wait: wait(text, &threads, thread),

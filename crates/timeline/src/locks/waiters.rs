@@ -42,15 +42,16 @@ impl<'a> Waiters<'a> {
         let mut replaced = BTreeSet::new();
         for (index, group) in (0..).zip(&timeline.groups) {
             let Some(Ok(threads)) = group.process.and_then(|process| timeline.logical.get(&process)) else { continue };
-            let tracks: BTreeMap<String, u32> =
-                timeline.tracks_of(index).map(|it| (timeline.track_name(it), it)).collect();
+            let mut tracks: BTreeMap<String, u32> = BTreeMap::new();
+            // The native threads of these runtimes only carry the logical ones.
+            if matches!(timeline.names.language(index), Some(Language::Go | Language::Java)) {
+                replaced.insert(index);
+            } else {
+                tracks.extend(timeline.tracks_of(index).map(|it| (timeline.track_name(it), it)));
+            }
             for thread in threads {
                 let track = thread.native.as_ref().and_then(|name| tracks.get(name)).copied();
                 waiters.add(Waiter { group: index, track, logical: Some(thread) });
-            }
-            // The other native threads of these runtimes only carry the logical ones.
-            if matches!(timeline.names.language(index), Some(Language::Go | Language::Java)) {
-                replaced.insert(index);
             }
         }
         for (index, track) in (0..).zip(&timeline.tracks) {

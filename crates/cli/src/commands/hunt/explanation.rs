@@ -109,7 +109,8 @@ fn headline(pair: &Pair) -> String {
 
 fn show_schedules(pair: &Pair, folder: &Path, limit: Limit) -> Value {
     let passing = folder.join(PASSING);
-    let compared = || -> Result<Comparison> { Ok(compare(pair, [folder, &passing], &embedded::runtime()?)?) };
+    let compared =
+        || -> Result<Comparison> { Ok(compare(pair, [folder, &passing], &embedded::runtime()?, limit.for_replays())?) };
     let complain = |error: &anyhow::Error| message::say(format_args!("can't compare the two runs: {error:#}"));
     // The two runs have the same switches then.
     let comparison = if pair.needs_buffering { None } else { limit.within(compared).inspect_err(complain).ok() };

@@ -22,6 +22,10 @@ impl Limit {
         self.0.map(|end| now + end.saturating_duration_since(now) / 4 * 3)
     }
 
+    pub(super) fn for_replays(self) -> Option<Instant> {
+        self.0?.checked_add(REPORT_TIME)
+    }
+
     fn check(self) -> Result<()> {
         if is_asked_to_end() {
             bail!("the hunt was interrupted");

@@ -61,6 +61,29 @@ fn the_late_work_and_the_wait_are_named() {
 }
 
 #[test(full)]
+fn a_test_after_a_long_start_is_stalled() {
+    let (status, result) = hunt(&with_guest("hunt/timing/waits.c"), "-n 100 ./program crowded");
+    assert_eq!(status, Some(66), "{result}");
+}
+
+#[test(full)]
+fn a_series_keeps_the_stalls_that_the_failure_needs() {
+    let decider = explains(&with_guest("hunt/timing/waits.c"), "", "series", "depends-on-stall");
+    assert_eq!(decider["changes"].as_array().unwrap().len(), 2, "{decider}");
+}
+
+#[test(long)]
+fn java_has_its_own_lines_and_no_wait_of_the_virtual_machine_is_blamed() {
+    needs::program("javac").require();
+    let sandbox = Sandbox::new();
+    succeeds(&sandbox, "javac -g -d . \"$GUESTS/hunt/timing/Waits.java\"");
+    let decider = decider(&sandbox, "java Waits sleep", "depends-on-stall");
+    assert_eq!(decider["wait"]["site"]["place"]["function"], "Waits.main", "{decider}");
+    let said = shell(&sandbox, "$RELIVE hunt --why --seed 1 -o found java Waits woken").stderr;
+    assert!(said.lines().any(|line| line.contains("\"Thread-0\"") && line.contains("Waits.java:18")), "{said}");
+}
+
+#[test(full)]
 fn the_two_calls_of_a_race_between_processes_are_named_at_both_levels() {
     for options in ["", "--level syscall"] {
         let decider = explains(&with_guest("hunt/timing/waits.c"), options, "order", "depends-on-stall");
@@ -72,6 +95,7 @@ fn the_two_calls_of_a_race_between_processes_are_named_at_both_levels() {
 fn only_the_reading_that_decides_is_blamed() {
     let sandbox = with_guest("hunt/timing/waits.c");
     explains(&sandbox, "", "second", "depends-on-clock");
+    explains(&sandbox, "", "stamps", "depends-on-clock");
     explains(&sandbox, "", "random", "depends-on-random");
 }
 
@@ -82,6 +106,8 @@ fn each_variation_is_found_and_named() {
     explains(&sandbox, "--vary all", "folders", "depends-on-variation");
     explains(&sandbox, "--vary reads,clock", "clock", "depends-on-clock");
     passes(&sandbox, "./program folders");
+    let refused = shell(&sandbox, "$RELIVE hunt --vary clock --max-stall 0 ./program clock");
+    assert!(refused.status == Some(125) && refused.stderr.contains("leave out --max-stall 0"), "{refused:?}");
 }
 
 #[test(full)]
