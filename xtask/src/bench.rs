@@ -101,7 +101,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
         Subject::Long | Subject::Mpi | Subject::Search | Subject::Serial | Subject::Debugger | Subject::Timeline => {
             setup::run()?;
         }
-        Subject::Hunt => setup::install_packages(&hunt::PACKAGES)?,
+        Subject::Hunt | Subject::Flaky => setup::install_packages(&hunt::PACKAGES)?,
         _ => setup::bench()?,
     }
     let target = target_folder()?;
@@ -119,6 +119,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
         Subject::Atomics => return publish(&folder, "atomics.md", &atomics::measure(&paths, &options, &about)?),
         Subject::Long => return publish(&folder, "long.md", &long::measure(&paths, &options, &about)?),
         Subject::Hunt => return publish(&folder, "hunt.md", &hunt::measure(&paths, &options, &machine)?),
+        Subject::Flaky => return publish(&folder, "flaky.md", &hunt::flaky::measure(&paths, &options, &machine)?),
         Subject::Search => return publish(&folder, "search.md", &search::measure(&paths, &options, &about)?),
         Subject::Serial => return publish(&folder, "serial.md", &serial::measure(&paths, &options, &about)?),
         Subject::Debugger => return publish(&folder, "debugger.md", &debugger::measure(&paths, &options, &about)?),
@@ -189,7 +190,7 @@ fn prepare(target: &Path, options: &Options) -> Result<Paths, Box<dyn Error>> {
     if options.relive.is_none() {
         run::step(&mut run::cargo(&["build", "--quiet", "--release", "--package", "relive"]))?;
     }
-    if matches!(options.subject, Subject::Hunt | Subject::Library | Subject::Long | Subject::Mpi) {
+    if matches!(options.subject, Subject::Hunt | Subject::Flaky | Subject::Library | Subject::Long | Subject::Mpi) {
         return Ok(paths);
     }
     let sources = run::root().join("workloads");

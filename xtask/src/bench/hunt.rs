@@ -1,6 +1,7 @@
 //! `cargo xtask bench --hunt`: what a hunt costs beside a native loop, how soon it finds a bug, and what its
 //! explanation costs.
 
+pub(super) mod flaky;
 mod guests;
 mod load;
 mod report;
@@ -18,14 +19,21 @@ use std::error::Error;
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 const PARTS: [&str; 4] = ["suites", "why", "guests", "prelude"];
-/// The Debian packages that build and run the suites.
-pub(super) const PACKAGES: [&str; 10] = [
+/// The Debian packages that build and run the suites and the flaky tests.
+pub(super) const PACKAGES: [&str; 17] = [
     "cmake",
     "default-jdk-headless",
     "g++",
+    "golang-github-davecgh-go-spew-dev",
+    "golang-github-pmezard-go-difflib-dev",
+    "golang-github-stretchr-objx-dev",
     "golang-go",
+    "golang-golang-x-sys-dev",
+    "golang-gopkg-yaml.v3-dev",
     "junit4",
     "junit5",
+    "libcommons-lang3-java",
+    "libhamcrest-java",
     "make",
     "nodejs",
     "python3-venv",
@@ -39,12 +47,7 @@ pub(super) fn names() -> Vec<&'static str> {
 
 /// Measures the chosen parts, and returns the report.
 pub(super) fn measure(paths: &Paths, options: &Options, machine: &Machine) -> Result<String> {
-    let Machine { processors, processor, kernel, revision, load, .. } = machine;
-    let mut text = format!(
-        "# What a hunt costs and finds\n\n{processors} × {processor}, Linux {kernel}, revision {revision}, load average \
-         before {load}; one run of `cargo xtask bench {}`.\n",
-        options.given
-    );
+    let mut text = title("What a hunt costs and finds", options, machine);
     let mut hunters = vec![Hunter::new("relive", &paths.relive, paths)?];
     if let Some(baseline) = &options.baseline {
         hunters.push(Hunter::new("baseline", baseline, paths)?);
@@ -71,6 +74,15 @@ pub(super) fn measure(paths: &Paths, options: &Options, machine: &Machine) -> Re
         text += &guests::with_prelude(paths, &hunters, options)?;
     }
     Ok(text)
+}
+
+fn title(title: &str, options: &Options, machine: &Machine) -> String {
+    let Machine { processors, processor, kernel, revision, load, .. } = machine;
+    format!(
+        "# {title}\n\n{processors} × {processor}, Linux {kernel}, revision {revision}, load average before {load}; one \
+         run of `cargo xtask bench {}`.\n",
+        options.given
+    )
 }
 
 /// The first two lines of a Markdown table. Bars separate the `columns`.

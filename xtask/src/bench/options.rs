@@ -9,7 +9,7 @@ pub(super) const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only NAME]
                          [--relive PATH] [--baseline PATH] [--time SECONDS] [--busy N]
                          [--debugger | --environment | --library | --mpi | --races | --segments
-                          | --atomics | --hunt | --long | --search | --serial | --timeline]
+                          | --atomics | --flaky | --hunt | --long | --search | --serial | --timeline]
 
   --quick       3 runs, 2 threads: a rough estimate with unreliable intervals
   --small       use small problem sizes, to test the benchmark itself
@@ -32,6 +32,8 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
     --baseline PATH  measure this binary too, side by side
     --time SECONDS   the time of each hunt [30; 3 with --small]
     --busy N         run N busy loops beside it
+  --flaky       compare a hunt with a loop on real flaky tests, once; --only takes a name in
+                workloads/hunt/flaky.toml
   --search      measure only relive replay --search, on --runs recordings of each program; --only takes guests, length or real
   --timeline    measure only the event log, the exports, the page and the predictions of critical-path
   --races       compare only the race detector's costs and findings with other tools: 2 threads, 6 runs
@@ -39,7 +41,7 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
                 small sizes, once each, written to bench/
 
 A run of a whole benchmark with at least 3 rounds is written to bench/. Any other run goes to bench/ in the target
-directory. Each benchmark takes between 1 and 45 minutes.
+directory. Each benchmark takes between 1 and 60 minutes.
 ";
 
 const HUNT_TIME: Duration = Duration::from_secs(30);
@@ -66,6 +68,8 @@ pub(super) enum Subject {
     Segments,
     /// `relive hunt` and `relive why`.
     Hunt,
+    /// Real flaky tests in a loop and in a hunt.
+    Flaky,
     /// `relive replay --search`.
     Search,
     /// The serial level.
@@ -158,6 +162,7 @@ impl Options {
                 "--debugger" => options.subject = Subject::Debugger,
                 "--long" => options.subject = Subject::Long,
                 "--hunt" => options.subject = Subject::Hunt,
+                "--flaky" => options.subject = Subject::Flaky,
                 "--search" => options.subject = Subject::Search,
                 "--serial" => options.subject = Subject::Serial,
                 "--runs" => runs = Some(number(arg, value()?)?),
@@ -214,6 +219,7 @@ fn known(name: &str, subject: Subject) -> Result<(), String> {
         Subject::Library => library::PARTS.to_vec(),
         Subject::Long => long::PARTS.to_vec(),
         Subject::Hunt => hunt::names(),
+        Subject::Flaky => hunt::flaky::names(),
         Subject::Search => search::PARTS.to_vec(),
         Subject::Serial => serial::PARTS.to_vec(),
         Subject::Atomics | Subject::Debugger | Subject::Timeline => Vec::new(),

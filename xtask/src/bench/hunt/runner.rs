@@ -36,6 +36,8 @@ pub(super) struct Hunt {
     /// Why relive gave no verdict.
     pub(super) error: Option<String>,
     pub(super) times: Sample,
+    /// The lines of its report.
+    pub(super) said: Vec<String>,
 }
 
 /// A binary of relive.
@@ -71,6 +73,8 @@ impl<'a> Hunter<'a> {
         let (output, times) = self.run("hunt", folder, &words, time + GRACE)?;
         let result: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         let decided = result.is_object() && matches!(output.status.code(), Some(0 | 66));
-        Ok(Hunt { result, error: (!decided).then(|| ending(&output)), times })
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let said = stderr.lines().filter_map(|line| Some(line.strip_prefix("relive: ")?.to_owned())).collect();
+        Ok(Hunt { result, error: (!decided).then(|| ending(&output)), times, said })
     }
 }

@@ -33,24 +33,28 @@ pub(super) struct Suite {
 }
 
 impl Suite {
-    /// Downloads and builds the suite, unless the same script has already done so. Returns its folder.
+    /// Returns its folder.
     pub(super) fn prepare(&self) -> Result<PathBuf> {
-        let folder = run::target_folder()?.join("hunt-suites").join(&self.name);
-        let script = format!("PACKAGE={}\nVERSION={}\n{FETCH}\n{}", self.package, self.version, self.prepare);
-        let stamp = folder.join(".prepared");
-        if fs::read_to_string(&stamp).is_ok_and(|earlier| earlier == script) {
-            return Ok(folder);
-        }
-        eprintln!("preparing {}", self.name);
-        run::recreate(&folder)?;
-        let status =
-            Command::new("sh").args(["-ec", &script]).current_dir(&folder).stdout(std::io::stderr()).status()?;
-        if !status.success() {
-            return Err(format!("could not prepare {} in {}: {status}", self.name, folder.display()).into());
-        }
-        fs::write(stamp, script)?;
-        Ok(folder)
+        prepare(&self.name, &self.package, &self.version, &self.prepare)
     }
+}
+
+/// Downloads and builds a package by these `steps`, unless that is done already. Returns the folder, which has this `name`.
+pub(super) fn prepare(name: &str, package: &str, version: &str, steps: &str) -> Result<PathBuf> {
+    let folder = run::target_folder()?.join("hunt-suites").join(name);
+    let script = format!("PACKAGE={package}\nVERSION={version}\n{FETCH}\n{steps}");
+    let stamp = folder.join(".prepared");
+    if fs::read_to_string(&stamp).is_ok_and(|earlier| earlier == script) {
+        return Ok(folder);
+    }
+    eprintln!("preparing {name}");
+    run::recreate(&folder)?;
+    let status = Command::new("sh").args(["-ec", &script]).current_dir(&folder).stdout(std::io::stderr()).status()?;
+    if !status.success() {
+        return Err(format!("could not prepare {name} in {}: {status}", folder.display()).into());
+    }
+    fs::write(stamp, script)?;
+    Ok(folder)
 }
 
 #[cfg(test)]
