@@ -1,6 +1,7 @@
 //! `hunt --why`: finds what decides a failure, by trials that differ only in that. The cheap explanations come first.
 
 mod changes;
+mod confirm;
 mod inputs;
 mod provoke;
 mod second;
@@ -80,6 +81,9 @@ fn search(recorder: &mut Recorder<'_>, summary: &Summary) -> Result<Shrunk, Stop
         return Ok(Shrunk::Decided(decided));
     }
     if !may_have_ended_second && let Some(decided) = inputs::explain(recorder)? {
+        return Ok(Shrunk::Decided(decided));
+    }
+    if let Some(decided) = recorder.with_half_the_time(inputs::explain_by_others)? {
         return Ok(Shrunk::Decided(decided));
     }
     let tries_stalls_first = !made.is_empty() || provoke::fails_by_times(recorder)?;

@@ -19,6 +19,7 @@ mod knowledge;
 mod launchers;
 mod native;
 mod own_cost;
+mod phase;
 mod planner;
 mod recorder;
 pub mod report;

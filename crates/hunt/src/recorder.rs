@@ -3,6 +3,7 @@
 use super::files::RunFiles;
 use super::job::{Job, RunPlan};
 use super::launchers::Launchers;
+use super::phase::{fraction, phase_of};
 use super::script::Given;
 use super::trials::{Files, Observed, Schedule, Stop, Verdict};
 use super::{Failure, Found, HuntOptions, Summary, edits};
@@ -14,6 +15,7 @@ use relive_trace::manifest::Manifest;
 use relive_trace::recording::Recording;
 use relive_trace::script::{ThreadRun, source};
 use relive_trace::stalls::{Change, Visit};
+use std::collections::HashMap;
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
@@ -48,16 +50,6 @@ fn is_hang(failure: Failure) -> bool {
     matches!(failure, Failure::Deadlock | Failure::Timeout)
 }
 
-/// `time` without its whole seconds.
-pub(super) fn fraction(time: Duration) -> Duration {
-    Duration::new(0, time.subsec_nanos())
-}
-
-/// How far `time` is into its second.
-pub(super) fn phase_of(time: SystemTime) -> Duration {
-    fraction(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
-}
-
 /// The inputs of a trial that are not left to chance.
 #[derive(Clone, Debug)]
 pub(super) struct Inputs {
@@ -88,7 +80,7 @@ pub(super) struct Recorder<'a> {
     pub(super) deadline: Option<Instant>,
     launchers: Launchers,
     blocked: BlockedSignals,
-    trials: u64,
+    pub(super) trials: u64,
     on_run: &'a mut dyn FnMut(),
     /// The number of the process that failed in the hunt's run.
     pub(super) failed_process: u32,
@@ -128,6 +120,19 @@ impl<'a> Recorder<'a> {
         let process_key = self.found.process_keys.get(self.failed_process as usize);
         let given = process_key.map(|&key| Given::of(&self.found.inputs, key, sources.to_vec()));
         Inputs { given, at_random: self.inputs.at_random.clone() }
+    }
+
+    /// The random bytes of each other process that has read some, the latest reader first.
+    pub(super) fn random_inputs_of_others(&self) -> Vec<Inputs> {
+        let Found { process_keys, inputs, .. } = self.found;
+        let tag = |key: u64| source::tag(key, source::RANDOM);
+        let mut keys: HashMap<u64, u64> = process_keys.iter().map(|&key| (tag(key), key)).collect();
+        process_keys.get(self.failed_process as usize).and_then(|&key| keys.remove(&tag(key)));
+        let readers = inputs.iter().rev().filter_map(|[tag, _]| keys.remove(tag));
+        let given = readers.map(|key| Given::of(inputs, key, vec![source::RANDOM]));
+        // glibc's `malloc` reads one word in every program.
+        let own = given.filter(|given| given.readings.len() > 1);
+        own.map(|given| Inputs { given: Some(given), at_random: self.inputs.at_random.clone() }).collect()
     }
 
     /// Makes a trial that logs its visits.

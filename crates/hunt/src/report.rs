@@ -8,6 +8,7 @@ use relive_timeline::printable;
 use relive_trace::recording::Recording;
 use relive_trace::stalls::{Action, Kind, Location, Visit};
 use serde_json::{Value, json};
+use std::ffi::OsString;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -15,6 +16,7 @@ use std::time::{Duration, UNIX_EPOCH};
 const CALLERS_MAX: usize = 6;
 /// More stalls than this are only counted.
 const CHANGES_SHOWN: usize = 2;
+const COMMAND_CHARACTERS_MAX: usize = 32;
 const GOROUTINES_MAX: usize = 4;
 const SECONDS_PER_DAY: u64 = 86_400;
 
@@ -30,6 +32,15 @@ fn time_of_day(nanoseconds: u64) -> impl std::fmt::Display {
 
 fn call_name(visit: &Visit) -> Option<&'static str> {
     Some(relive_calls::find(visit.location.call? as usize)?.name)
+}
+
+/// The program without its folder, and the start of its arguments.
+fn short_command(arguments: &[OsString]) -> Option<String> {
+    let (program, others) = arguments.split_first()?;
+    let words = [&[Path::new(program).file_name()?.to_owned()], others].concat();
+    let whole = words.join(" ".as_ref()).to_string_lossy().into_owned();
+    let start: String = whole.chars().take(COMMAND_CHARACTERS_MAX).collect();
+    Some(if start == whole { whole } else { start + "…" })
 }
 
 /// A phrase such as "a stall of 20 ms".
@@ -69,7 +80,7 @@ pub fn headline(decider: &Decider) -> (&'static str, String) {
                 };
                 let held_up = format!("if one of its threads is held up {time}");
                 let condition = match (changes.wait, changes.overtaking) {
-                    (Some(_), _) => format!("{held_up}, longer than another one waits"),
+                    (Some(_), _) => format!("{held_up}, so that another one stops waiting"),
                     (None, Some(_)) => "if two of its processes make their calls in the other order".to_owned(),
                     (None, None) => held_up,
                 };
@@ -134,13 +145,15 @@ impl Report<'_> {
     }
 
     /// Names the thread and the process, as far as there are several.
-    fn subject(&self, location: &Location, site: Option<&Site>) -> Option<String> {
+    fn subject(&self, location: &Location, scene: Option<&Scene>) -> Option<String> {
         let recording = Recording::open(self.folder).ok()?;
         let members = process_tree::members(&recording, self.folder);
         let name = members.iter().find(|member| member.index == location.process)?.name();
-        let process = format!("process {} ({name})", location.process);
+        let command = scene.and_then(|scene| short_command(&scene.arguments)).unwrap_or(name);
+        let process = format!("process {} ({command})", location.process);
         let thread = recording.thread(location.thread)?.index;
-        let thread = site.map_or_else(|| format!("thread {}", recording.name(thread)), |it| it.logical_thread.clone());
+        let thread =
+            scene.map_or_else(|| format!("thread {}", recording.name(thread)), |it| it.site.logical_thread.clone());
         Some(match (recording.process(location.process)?.threads.len(), members.len()) {
             (_, 1) => thread,
             (1, _) => process,
@@ -150,8 +163,9 @@ impl Report<'_> {
 
     /// Makes a sentence about a visit, whose subject stands between `opening` and `deed`, and then its source line.
     fn say(&self, opening: &str, visit: &Visit, deed: &str) -> Value {
-        let (site, goroutines) = self.scene(&visit.location).map(|scene| (scene.site, scene.goroutines)).unzip();
-        let subject = self.subject(&visit.location, site.as_ref()).unwrap_or_else(|| "a thread".to_owned());
+        let scene = self.scene(&visit.location);
+        let subject = self.subject(&visit.location, scene.as_ref()).unwrap_or_else(|| "a thread".to_owned());
+        let (site, goroutines) = scene.map(|scene| (scene.site, scene.goroutines)).unzip();
         let place = site.as_ref().map(|site| format!(", in {}", frames::describe(&site.place))).unwrap_or_default();
         let mut lines = vec![format!("{opening}{subject} {deed}{place}")];
         if let Some(site) = &site {
@@ -166,7 +180,9 @@ impl Report<'_> {
                 let mut callers: Vec<String> = named.map(frames::function).collect();
                 callers.dedup();
                 callers.truncate(CALLERS_MAX);
-                lines.push(format!("  its callers: {}", callers.join(", ")));
+                if !callers.is_empty() {
+                    lines.push(format!("  its callers: {}", callers.join(", ")));
+                }
             }
         }
         if visit.change.is_some() {

@@ -16,8 +16,6 @@ use std::time::Duration;
 
 /// Of this many random plans, the one whose place was tried least is taken.
 const DRAWS: usize = 4;
-/// This many tries to end a second count as one.
-const LUCKY_TRIES: u32 = 8;
 
 /// What `--vary` changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -119,10 +117,8 @@ impl Stalls {
                 continue;
             };
             assert!(total(&planned.changes) <= max_stall, "a run keeps to --max-stall");
-            // Whether the second ends soon enough is a matter of luck.
-            let counts = aim != Aim::EndOfSecond || self.random.u32(..LUCKY_TRIES) == 0;
             for key in keys(planned.changes[0]) {
-                *self.tries.entry(key).or_default() += u64::from(counts);
+                *self.tries.entry(key).or_default() += 1;
             }
             ::log::debug!("planned {} changes for {aim:?}, first {:?}", planned.changes.len(), planned.changes[0]);
             return Some(planned);

@@ -15,6 +15,7 @@ use relive_session::replay::Replayer;
 use relive_store::source_facts;
 use relive_trace::control::debugger::Moment;
 use relive_trace::stalls::Location;
+use std::ffi::OsString;
 
 /// A call and the stubs behind it have at most this many ticks.
 const STUB_TICKS: u64 = 6;
@@ -24,6 +25,8 @@ const STUB_TICKS: u64 = 6;
 pub struct Scene {
     /// Where it is.
     pub site: Site,
+    /// Those of its process, with the name of the program first.
+    pub arguments: Vec<OsString>,
     /// If that is in Go's scheduler: the name of each of the user's goroutines, and where it is.
     pub goroutines: Vec<(String, Frame)>,
 }
@@ -63,6 +66,7 @@ fn users_frame(thread: &LogicalThread) -> Option<Frame> {
 pub fn scene_at(replayer: Replayer, location: &Location) -> Result<Scene, WhyError> {
     let replayer = &logical::for_process(replayer, location.process)?;
     inspect(replayer, location.process, &|_| {}, |mut inspector, _| {
+        let arguments = inspector.arguments().unwrap_or_default();
         let at = moment(&mut inspector, location)?;
         // A point is exact, but the last call before a moment may be another thread's.
         if inspector.go_to(at)?.thread != location.thread && location.ip == 0 {
@@ -99,6 +103,6 @@ pub fn scene_at(replayer: Replayer, location: &Location) -> Result<Scene, WhyErr
         } else if frames::is_system(&site.place) {
             goroutines.extend(threads.iter().filter_map(|thread| Some((thread.name.clone(), users_frame(thread)?))));
         }
-        Ok(Scene { site, goroutines })
+        Ok(Scene { site, arguments, goroutines })
     })
 }

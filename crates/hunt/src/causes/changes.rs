@@ -1,25 +1,14 @@
 //! Proves that a failure needs its stalls or its variation, and finds the latest and the shortest stall that will do.
 
+use super::confirm::{Confirmed, confirm, trial};
 use super::{Decided, Decider, unless_stopped};
 use crate::recorder::{Inputs, Logged, Recorder};
 use crate::stalls::{self, Made};
 use crate::trials::{Stop, Verdict};
-use relive_session::record::Steering;
 use relive_trace::script::source;
 use relive_trace::stalls::{Action, Change, Kind, NEXT_INTERACTION, Visit};
 use std::time::Duration;
 
-/// Of up to `ROUNDS` trials with the changes and as many without, `LEAD` more of the former must fail.
-pub(super) const ROUNDS: i32 = 6;
-const LEAD: i32 = 4;
-/// A failure may need luck too. It gets this many rounds, if no trial without the changes fails, and if the hunt has shown
-/// by so many passing runs that it is rare.
-const ROUNDS_WITH_LUCK: i32 = 16;
-const PASSED_MIN: u64 = 8;
-/// A longer run gets those rounds only after a first failure.
-const QUICK_RUN: Duration = Duration::from_millis(200);
-/// When the time is up, this many rounds will do if all of them agree.
-const ROUNDS_MIN: i32 = 2;
 /// The shortest stall is known to a tenth of its length, or to this.
 const PRECISION_NS: u64 = 1_000_000;
 /// A runtime has waits up to this length for its own locks and its scheduler.
@@ -28,8 +17,6 @@ const RUNTIME_WAIT_NS: u64 = 6_000_000;
 const POLLS_MIN: usize = 3;
 /// A shorter stall may only have let another thread run.
 const PREEMPTION_TIME: Duration = Duration::from_millis(50);
-/// Not every run makes the same visits, so a trial gets this many runs to reach its changes.
-const ATTEMPTS: u32 = 3;
 
 /// The stalls or the variation that a failure needs. All visits are those of the failing run.
 #[derive(Debug)]
@@ -70,65 +57,8 @@ struct Search<'a, 'b> {
     unchanged: Logged,
     /// A passing run with a shorter stall, after the length of that.
     shorter: Option<(u64, Logged)>,
-}
-
-/// Makes a trial. It counts as failing only if it has had all the changes, or the start of a series.
-pub(super) fn trial(recorder: &mut Recorder<'_>, inputs: &Inputs, changes: &[Change]) -> Result<Logged, Stop> {
-    let steering = match changes {
-        [] => Steering::Plain,
-        _ if stalls::total(changes).is_zero() => Steering::Variation,
-        _ => Steering::Stalls,
-    };
-    let needed = changes.iter().filter(|change| change.place != NEXT_INTERACTION).count();
-    let mut attempts_left = ATTEMPTS;
-    loop {
-        let logged = recorder.log(steering, inputs, changes)?;
-        attempts_left -= 1;
-        if Made::among(&logged.visits, changes).len() >= needed {
-            return Ok(logged);
-        } else if attempts_left == 0 {
-            return Ok(Logged { verdict: Verdict::FailsDifferently, ..logged });
-        }
-    }
-}
-
-/// A failing run with the changes, and a passing one without.
-pub(super) struct Confirmed {
-    failing: Logged,
-    unchanged: Logged,
-    needs_luck: bool,
-    /// A trial without the changes has failed.
-    fails_anyway: bool,
-}
-
-/// Finds out whether the `changes` make the difference.
-pub(super) fn confirm(
-    recorder: &mut Recorder<'_>,
-    inputs: &Inputs,
-    changes: &[Change],
-) -> Result<Option<Confirmed>, Stop> {
-    let mut confirmed = None;
-    let mut lead = 0;
-    let mut fails_anyway = false;
-    for round in 0.. {
-        let is_rare = !fails_anyway && recorder.found.run > PASSED_MIN;
-        let is_quick = recorder.found.elapsed < QUICK_RUN;
-        let rounds = if is_rare && (lead > 0 || is_quick) { ROUNDS_WITH_LUCK } else { ROUNDS };
-        if lead == LEAD || lead + rounds - round < LEAD {
-            break;
-        }
-        let both = trial(recorder, inputs, changes).and_then(|with| Ok((with, trial(recorder, inputs, &[])?)));
-        let (failing, unchanged) = match both {
-            Err(Stop::OutOfTime) if round >= ROUNDS_MIN && lead == round => return Ok(confirmed),
-            both => both?,
-        };
-        fails_anyway |= unchanged.verdict != Verdict::Passes;
-        lead += i32::from(failing.verdict == Verdict::Fails) - i32::from(unchanged.verdict != Verdict::Passes);
-        if (failing.verdict, unchanged.verdict) == (Verdict::Fails, Verdict::Passes) {
-            confirmed = Some(Confirmed { failing, unchanged, needs_luck: round >= ROUNDS, fails_anyway });
-        }
-    }
-    Ok(if lead == LEAD { confirmed } else { None })
+    /// As in [`Confirmed::repeats`].
+    repeats: u32,
 }
 
 /// Explains the failure by what a run has had, if that is the cause.
@@ -142,12 +72,12 @@ pub(super) fn explain(recorder: &mut Recorder<'_>, made: &[Made]) -> Result<Opti
     };
     let changes: Vec<Change> = made.iter().map(as_it_was).collect();
     let inputs = recorder.inputs_from(&[source::RANDOM]);
-    let Some(Confirmed { failing, unchanged, needs_luck, fails_anyway }) = confirm(recorder, &inputs, &changes)? else {
+    let Some(Confirmed { failing, unchanged, needs_luck, repeats }) = confirm(recorder, &inputs, &changes)? else {
         return Ok(None);
     };
-    let mut search = Search { recorder, inputs, changes, failing, unchanged, shorter: None };
+    let mut search = Search { recorder, inputs, changes, failing, unchanged, shorter: None, repeats };
     if !needs_luck {
-        unless_stopped(search.refine(fails_anyway))?;
+        unless_stopped(search.refine())?;
     }
     Ok(Some(Box::new(search.finish(needs_luck))))
 }
@@ -161,7 +91,8 @@ pub(super) fn latest(
     unchanged: Logged,
 ) -> Result<Change, Stop> {
     let changes = vec![change];
-    let mut search = Search { recorder, inputs: inputs.clone(), changes, failing, unchanged, shorter: None };
+    let mut search =
+        Search { recorder, inputs: inputs.clone(), changes, failing, unchanged, shorter: None, repeats: 0 };
     search.postpone(&search.made()[0])?;
     Ok(search.changes[0])
 }
@@ -176,11 +107,19 @@ impl Search<'_, '_> {
         Made::among(&self.failing.visits, &self.changes)
     }
 
+    /// Whether the passing run makes that visit too. Every trial that reaches a visit after the failure would fail.
+    fn is_usual(&self, made: &Made) -> bool {
+        index_of(&self.unchanged.visits, &made.visit).is_some()
+    }
+
     /// Takes `changes` in place of the present ones if they fail too. Otherwise returns their run. The verdict
-    /// `doubted` may be luck, so a second trial has the last word.
+    /// `doubted` may be luck, so further trials have the last word.
     fn replace(&mut self, changes: Vec<Change>, doubted: Option<Verdict>) -> Result<Option<Logged>, Stop> {
         let mut logged = trial(self.recorder, &self.inputs, &changes)?;
-        if Some(logged.verdict) == doubted {
+        for _ in 0..self.repeats.max(1) {
+            if Some(logged.verdict) != doubted {
+                break;
+            }
             logged = trial(self.recorder, &self.inputs, &changes)?;
         }
         if logged.verdict != Verdict::Fails {
@@ -191,7 +130,8 @@ impl Search<'_, '_> {
         Ok(None)
     }
 
-    fn refine(&mut self, fails_anyway: bool) -> Result<(), Stop> {
+    fn refine(&mut self) -> Result<(), Stop> {
+        let fails_anyway = self.repeats > 0;
         let doubted = fails_anyway.then_some(Verdict::Fails);
         self.cut_series(doubted)?;
         self.merge()?;
@@ -222,9 +162,10 @@ impl Search<'_, '_> {
         while !open.is_empty() {
             let mut rest: Vec<Change> = made[first..].iter().map(|made| made.change).collect();
             rest[0] = made[first].visit.with(rest[0].action);
-            match self.replace(rest, doubted)? {
-                None => open.start = first + 1,
-                Some(_) => open.end = first,
+            if self.is_usual(&made[first]) && self.replace(rest, doubted)?.is_none() {
+                open.start = first + 1;
+            } else {
+                open.end = first;
             }
             first = open.start.midpoint(open.end);
         }
@@ -236,7 +177,8 @@ impl Search<'_, '_> {
         if let [first, .., last] = self.made()[..] {
             let action = Action::Stall(stalls::total(&self.changes).as_nanos() as u64);
             for made in [first, last] {
-                if self.replace(vec![made.visit.with(action)], Some(Verdict::Fails))?.is_none() {
+                if self.is_usual(&made) && self.replace(vec![made.visit.with(action)], Some(Verdict::Fails))?.is_none()
+                {
                     break;
                 }
             }

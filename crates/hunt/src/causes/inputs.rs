@@ -14,6 +14,8 @@ use relive_trace::stalls::{Kind, Visit};
 
 /// The schedules under which a verdict must hold besides the plain one: two of PCT, and a random walk.
 const SCHEDULES: [Steering; 3] = [Steering::OtherSeed(0), Steering::OtherSeed(4), Steering::OtherSeed(1)];
+/// The most processes whose random bytes are tried besides the failed one's.
+const OTHERS_MAX: usize = 4;
 /// By how many nanoseconds each variant moves the clocks on. The small steps come first, because they break no limit.
 const SHIFTS: [u64; 8] = [
     500_300_700,
@@ -90,8 +92,8 @@ fn decides(recorder: &mut Recorder<'_>, inputs: &Inputs, varied: &Inputs) -> Res
             match recorder.log(steering, inputs, &[]) {
                 Ok(logged) if logged.verdict == verdict => {}
                 Ok(_) => return Ok(false),
-                // Three runs have failed by now, and three have passed.
-                Err(Stop::OutOfTime) if round > 0 => return Ok(true),
+                // Four runs have failed by now, and four have passed.
+                Err(Stop::OutOfTime) if round > 1 => return Ok(true),
                 Err(stop) => return Err(stop),
             }
         }
@@ -107,22 +109,37 @@ fn all_varied(inputs: &Inputs, sources: &[Source], variant: usize) -> Inputs {
     sources.iter().fold(inputs.clone(), |inputs, source| source.varied(inputs, variant, 0))
 }
 
+/// Explains the failure by an input of the process that has failed.
 pub(super) fn explain(recorder: &mut Recorder<'_>) -> Result<Option<Box<Decided>>, Stop> {
     let inputs = recorder.inputs_from(&Source::ALL.map(Source::ids).concat());
-    let failing = recorder.log(Steering::Plain, &inputs, &[])?;
-    if failing.verdict != Verdict::Fails || recorder.log(SCHEDULES[2], &inputs, &[])?.verdict != Verdict::Fails {
+    explain_by(recorder, &inputs)
+}
+
+/// The same for the random bytes of the other processes. A test may only check what its child has printed.
+pub(super) fn explain_by_others(recorder: &mut Recorder<'_>) -> Result<Option<Box<Decided>>, Stop> {
+    for inputs in recorder.random_inputs_of_others().iter().take(OTHERS_MAX) {
+        if let Some(decided) = explain_by(recorder, inputs)? {
+            return Ok(Some(decided));
+        }
+    }
+    Ok(None)
+}
+
+fn explain_by(recorder: &mut Recorder<'_>, inputs: &Inputs) -> Result<Option<Box<Decided>>, Stop> {
+    let failing = recorder.log(Steering::Plain, inputs, &[])?;
+    if failing.verdict != Verdict::Fails || recorder.log(SCHEDULES[2], inputs, &[])?.verdict != Verdict::Fails {
         return Ok(None);
     }
     let mut sources = Source::ALL.to_vec();
-    sources.retain(|&source| source == Source::AtRandom || !source.readings(&inputs).is_empty());
-    let Some(variant) = recorder.with_half_the_time(|recorder| passing_variant(recorder, &inputs, &sources))? else {
+    sources.retain(|&source| source == Source::AtRandom || !source.readings(inputs).is_empty());
+    let Some(variant) = recorder.with_half_the_time(|recorder| passing_variant(recorder, inputs, &sources))? else {
         return Ok(None);
     };
     for source in sources {
         let varied = source.varied(inputs.clone(), variant, 0);
         let passing = recorder.log(Steering::Plain, &varied, &[])?;
-        if passing.verdict == Verdict::Passes && decides(recorder, &inputs, &varied)? {
-            let narrowed = unless_stopped(narrow(recorder, &inputs, source, variant))?;
+        if passing.verdict == Verdict::Passes && decides(recorder, inputs, &varied)? {
+            let narrowed = unless_stopped(narrow(recorder, inputs, source, variant))?;
             let decider = Decider::Input(ByInput { source, reading: None, next: None });
             let whole = Decided { decider, failing: failing.files, passing: passing.files };
             return Ok(Some(Box::new(narrowed.unwrap_or(whole))));

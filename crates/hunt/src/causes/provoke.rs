@@ -1,7 +1,8 @@
 //! Looks for a stall that brings about a failure which came without one.
 
 use super::Decided;
-use super::changes::{ROUNDS, confirm, explain, trial};
+use super::changes::explain;
+use super::confirm::{confirm, trial};
 use crate::own_cost::end_of;
 use crate::recorder::{Inputs, Logged, Recorder};
 use crate::stalls::{Log, Made, Stalls};
@@ -13,9 +14,12 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// It tries this many plans, and more for as long as that takes little time.
-const PLANS: Range<usize> = 30..120;
+/// New plans are drawn for this many trials, and for more as long as that takes little time.
+const TRIALS: Range<u64> = 40..200;
 const LITTLE_TIME: Duration = Duration::from_secs(10);
+const PLAIN_RUNS_MAX: u32 = 12;
+/// The most plans that go on to an explanation.
+const ATTEMPTS: u32 = 3;
 const TRIES_PER_VISIT: u64 = 2;
 /// Under clocks that are this much slower, relive's cost uses up hardly any of the program's time.
 const CLOCK_DIVISOR: u32 = 16;
@@ -41,7 +45,7 @@ fn lines_in(output: &[PathBuf; 2]) -> io::Result<Vec<String>> {
 /// Tries stalls in a program that passes in one of a few plain runs.
 pub(super) fn by_stalls(recorder: &mut Recorder<'_>) -> Result<Option<Box<Decided>>, Stop> {
     let inputs = recorder.inputs_from(&[source::RANDOM]);
-    for _ in 0..ROUNDS {
+    for _ in 0..PLAIN_RUNS_MAX {
         let plain = trial(recorder, &inputs, &[])?;
         if plain.verdict == Verdict::Passes {
             return search(recorder, &inputs, plain);
@@ -81,7 +85,7 @@ fn search(recorder: &mut Recorder<'_>, inputs: &Inputs, plain: Logged) -> Result
         lines_of_failure.is_empty() || lines.iter().all(|line| usual.contains(line) || lines_of_failure.contains(line))
     };
     let mut stalls = Stalls::new(recorder.options.seed, Log::new(plain.visits, &plain.files.paths().trace()));
-    let mut attempts_left = ROUNDS;
+    let mut attempts_left = ATTEMPTS;
     // Nothing has held up the failed run for longer than it took.
     let max_stall =
         (recorder.options.max_stall / recorder.plan.clock_divisor.unwrap_or(1)).min(recorder.found.elapsed * 2);
@@ -89,16 +93,21 @@ fn search(recorder: &mut Recorder<'_>, inputs: &Inputs, plain: Logged) -> Result
     let at_old_place = recorder.found.made.first().filter(|made| made.stall().is_some());
     let mut first = at_old_place.map(|made| vec![made.visit.with(longest)]);
     let start = Instant::now();
-    for _ in (0..PLANS.end).take_while(|&count| count < PLANS.start || start.elapsed() < LITTLE_TIME) {
+    let trials_before = recorder.trials;
+    for _ in 0..TRIALS.end {
+        if recorder.trials - trials_before >= if start.elapsed() < LITTLE_TIME { TRIALS.end } else { TRIALS.start } {
+            break;
+        }
         let drawn = || Some(stalls.next(max_stall, &[], TRIES_PER_VISIT)?.changes);
         let Some(changes) = first.take().or_else(drawn) else { continue };
         let logged = trial(recorder, inputs, &changes)?;
         stalls.log.compare_with(&logged.visits);
-        if logged.verdict == Verdict::Fails && is_same(&lines_in(&logged.files.paths().output())?) {
-            // Among so many plans, one confirmation could be luck.
-            let is_likely = confirm(recorder, inputs, &changes)?.is_some();
-            let made = Made::among(&logged.visits, &changes);
-            let decided = if is_likely { explain(recorder, &made)? } else { None };
+        if logged.verdict != Verdict::Fails || !is_same(&lines_in(&logged.files.paths().output())?) {
+            continue;
+        }
+        // Among so many plans, one confirmation could be luck.
+        if confirm(recorder, inputs, &changes)?.is_some() {
+            let decided = explain(recorder, &Made::among(&logged.visits, &changes))?;
             attempts_left -= 1;
             if decided.is_some() || attempts_left == 0 {
                 return Ok(decided);

@@ -2,9 +2,11 @@
 //!
 //! This covers the times that relive cannot give again: those of files, and those that several processes read.
 
-use super::changes::{latest, trial};
+use super::changes::latest;
+use super::confirm::trial;
 use super::{Decided, Decider};
-use crate::recorder::{Recorder, fraction, phase_of};
+use crate::phase::{fraction, phase_of};
+use crate::recorder::Recorder;
 use crate::stalls::Made;
 use crate::trials::{Stop, Verdict};
 use relive_sys::linux::clock::monotonic_ns;

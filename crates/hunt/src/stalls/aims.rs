@@ -2,11 +2,12 @@
 
 use super::log::Log;
 use super::{Planned, Variation};
+use crate::phase::phase_of;
 use fastrand::Rng;
 use relive_calls::Order;
 use relive_trace::stalls::{Action, CHANGES_MAX, Change, Kind, NEXT_INTERACTION, NEXT_WAKE_UP, Visit};
 use std::cmp::Reverse;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 const MILLISECOND: u64 = 1_000_000;
 /// The other strategies outlast shorter waits.
@@ -166,6 +167,13 @@ fn later_reading<'a>(log: &'a Log, random: &mut Rng) -> Option<&'a Visit> {
     log.draw(random, |visit| (is_reading(visit) && visit != first).into())
 }
 
+fn end_of_second(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Change> {
+    let visit = later_reading(log, random)?;
+    let arrival = SystemTime::now() + Duration::from_nanos(visit.start_ns.saturating_sub(log.start_ns));
+    let left = Duration::from_secs(1).saturating_sub(phase_of(arrival));
+    (left < Duration::from_nanos(max_ns).mul_f64(0.95)).then(|| visit.with(Action::EndSecond(max_ns)))
+}
+
 fn end_of_day(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Planned> {
     let visit = log.draw(random, |visit| (visit.kind == Kind::WallClock).into())?;
     // The reading should come before midnight, but so shortly that its stall ends there.
@@ -203,7 +211,7 @@ impl Aim {
             Self::SlowThread => slow_thread(log, random, max_ns)?,
             Self::OrderOfProcesses => vec![order_of_processes(log, random, max_ns)?],
             Self::HiddenLimit => vec![hidden_limit(log, random, max_ns)?],
-            Self::EndOfSecond => vec![later_reading(log, random)?.with(Action::EndSecond(max_ns))],
+            Self::EndOfSecond => vec![end_of_second(log, random, max_ns)?],
             Self::Vary(Variation::Reads) => vec![short_read(log, random)?],
             Self::Vary(Variation::Folders) => vec![other_order(log, random)?],
             Self::Vary(Variation::Clock) => return end_of_day(log, random, max_ns),

@@ -136,6 +136,12 @@ fn a_subshell_is_stalled_beyond_a_sleep() {
 }
 
 #[test(full)]
+fn the_random_bytes_of_a_child_are_blamed() {
+    let decider = decider(&Sandbox::new(), "sh -c 'test $(shuf -i 0-7 -n 1) != 0'", "depends-on-random");
+    assert_eq!(decider["readings"][0]["call"], "getrandom", "{decider}");
+}
+
+#[test(full)]
 fn python_has_its_own_lines() {
     needs::PYTHON.require();
     let sandbox = Sandbox::new();
