@@ -52,7 +52,14 @@ pub fn explain(
     deadline: Option<Instant>,
     on_run: &mut dyn FnMut(),
 ) -> Result<Shrunk, HuntError> {
-    match search(&mut Recorder::new(options, found, summary, deadline, on_run)?, summary) {
+    let mut recorder = Recorder::new(options, found, summary, deadline, on_run)?;
+    let shrunk = search(&mut recorder, summary).and_then(|mut shrunk| {
+        if let Shrunk::Pair(pair) = &mut shrunk {
+            pair.depends_on_random = unless_stopped(inputs::overrule_order(&mut recorder, pair))?;
+        }
+        Ok(shrunk)
+    });
+    match shrunk {
         Ok(shrunk) => Ok(shrunk),
         Err(Stop::OutOfTime) => Ok(Shrunk::OutOfTime),
         Err(Stop::Interrupted(signal)) => Ok(Shrunk::Interrupted(signal)),
@@ -96,10 +103,7 @@ fn search(recorder: &mut Recorder<'_>, summary: &Summary) -> Result<Shrunk, Stop
         return Ok(Shrunk::Pair(pair));
     }
     match shrink(recorder, can_pass)? {
-        Shrunk::Pair(pair) if pair.preemptions() <= CLEAR_PREEMPTIONS || pair.needs_buffering => {
-            let depends_on_random = pair.preemptions() == 0 && unless_stopped(inputs::overrule_order(recorder, &pair))?;
-            Ok(Shrunk::Pair(Pair { depends_on_random, ..pair }))
-        }
+        Shrunk::Pair(pair) if pair.preemptions() <= CLEAR_PREEMPTIONS || pair.needs_buffering => Ok(Shrunk::Pair(pair)),
         other if tries_stalls_first => Ok(other),
         // The machine itself may have stalled the failed run, and many preemptions may only have used up time.
         other => Ok(unless_stopped(provoke::by_stalls(recorder))?.map_or(other, Shrunk::Decided)),

@@ -252,6 +252,11 @@ impl Search<'_, '_> {
     fn overtaking_call(&self, stall: &Visit) -> Option<Visit> {
         let usual = &self.unchanged.visits;
         let usually_later = &usual[index_of(usual, stall)?..];
+        // The kernel may run the thread long after the planned end of its stall.
+        let is_next =
+            |visit: &&Visit| visit.location.thread == stall.location.thread && visit.start_ns > stall.start_ns;
+        let next = self.failing.visits.iter().find(is_next).filter(|next| next.kind != Kind::Woken);
+        let resumed_ns = next.map_or(stall.end_ns, |next| next.start_ns);
         let overtakes = |call: &&Visit| {
             matches!(
                 (call.kind, stall.kind),
@@ -259,7 +264,7 @@ impl Search<'_, '_> {
             ) && call.object == stall.object
                 && call.object != 0
                 && call.location.process != stall.location.process
-                && call.start_ns <= stall.end_ns
+                && call.start_ns <= resumed_ns
                 && index_of(usually_later, call).is_some()
         };
         self.failing.visits.iter().find(overtakes).copied()

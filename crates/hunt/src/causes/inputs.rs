@@ -9,6 +9,7 @@ use crate::shrink::Pair;
 use crate::trials::{Schedule, Stop, Verdict};
 use fastrand::Rng;
 use relive_session::record::Steering;
+use relive_trace::recording::Recording;
 use relive_trace::script::source;
 use relive_trace::stalls::{Kind, Visit};
 
@@ -194,13 +195,22 @@ fn narrow(
     Ok(Some(Decided { decider, failing: failing.files, passing: passing.files }))
 }
 
-/// Whether the passing order of `pair` fails with other random bytes. Where each thread has its own generator, as in Go,
-/// another order only draws another number.
+/// Whether a passing order without preemptions fails with other random bytes. Where each thread has its own generator, as
+/// in Go, another order only draws another number.
 pub(super) fn overrule_order(recorder: &mut Recorder<'_>, pair: &Pair) -> Result<bool, Stop> {
+    let mut order = &pair.passing.thread_runs[..];
+    if pair.preemptions() > 0 {
+        let may_be_go =
+            Recording::open(&recorder.found.trace).is_ok_and(|it| it.is_at_syscall_level(recorder.failed_process));
+        if !may_be_go || pair.needs_buffering {
+            return Ok(false);
+        }
+        order = &[];
+    }
     let inputs = recorder.inputs.clone();
     for variant in 0..SHIFTS.len() {
         recorder.inputs = all_varied(&inputs, &[Source::Random, Source::AtRandom, Source::TimeStamp], variant);
-        let mut verdict = || recorder.record(1, Schedule::Script(&pair.passing.thread_runs)).map(|it| it.verdict);
+        let mut verdict = || recorder.record(1, Schedule::Script(order)).map(|it| it.verdict);
         if verdict()? == Verdict::Fails && verdict()? == Verdict::Fails {
             return Ok(true);
         }

@@ -16,6 +16,8 @@ const LIMIT_MIN_NS: u64 = MILLISECOND * 9 / 10;
 const MARGIN_NS: u64 = 20 * MILLISECOND;
 /// Python takes its interpreter lock from a thread after 5 ms.
 const HANDOVER_NS: u64 = 12 * MILLISECOND;
+/// The chance that a draw takes the likelier of two ways.
+const MOSTLY: f64 = 0.75;
 /// How often late work may concern a thread that only wakes up at regular times.
 const PERIODIC_CHANCE: f64 = 0.05;
 /// Into how many stalls the time of a slow thread is divided.
@@ -75,6 +77,19 @@ fn draw_wait<'a>(log: &'a Log, random: &mut Rng, max_ns: u64) -> Option<&'a Visi
     })
 }
 
+/// A point at which a thread goes on with the interpreter lock, after it has woken the one that makes `wait` next.
+fn point_before<'a>(
+    log: &'a Log,
+    random: &mut Rng,
+    wait: &Visit,
+    is_wanted: impl Fn(&Visit) -> bool,
+) -> Option<&'a Visit> {
+    let is_earlier = |visit: &Visit| visit.start_ns < wait.start_ns && is_wanted(visit);
+    let wake = log.visits.iter().find(|visit| visit.kind == Kind::AfterWake && is_earlier(visit))?;
+    let follows = |visit: &Visit| visit.start_ns > wake.start_ns;
+    log.draw(random, |visit| (visit.kind == Kind::Point && follows(visit) && is_earlier(visit)).into())
+}
+
 fn late_work(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Vec<Change>> {
     let wait = draw_wait(log, random, max_ns)?;
     let takes_periodic = random.f64() < PERIODIC_CHANCE;
@@ -87,7 +102,7 @@ fn late_work(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Vec<Change>> {
     let mut window = wait.start_ns.saturating_sub(before_ns)..deadline_ns.min(wait.end_ns.saturating_add(MARGIN_NS));
     let has_lock = log.with_interpreter_lock.contains(&wait.location.process);
     // Most stalls before the waiting thread's last wake-up would hold up that thread too.
-    if !has_lock && random.f64() < 0.75 {
+    if !has_lock && random.f64() < MOSTLY {
         let earlier = log.interactions(wait.location.thread).take_while(|(visit, _)| visit.start_ns < wait.start_ns);
         let woken = earlier.filter(|(visit, _)| visit.kind == Kind::Woken).last();
         window.start = woken.map_or(window.start, |(visit, _)| visit.start_ns.max(window.start));
@@ -100,13 +115,15 @@ fn late_work(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Vec<Change>> {
             && (is_event_loop || !is_own(visit))
             && (takes_periodic || !log.is_periodic(visit))
     };
-    let visit = log.draw_by_kind(random, &OF_WORKER, is_meanwhile)?;
+    let with_lock =
+        if has_lock && random.f64() < MOSTLY { point_before(log, random, wait, is_meanwhile) } else { None };
+    let visit = with_lock.or_else(|| log.draw_by_kind(random, &OF_WORKER, is_meanwhile))?;
     let needed_ns = (deadline_ns - visit.start_ns).max(wait.limit_ns);
     let length_ns = needed_ns.saturating_add(MARGIN_NS << random.u32(..3)).min(max_ns);
     let may_hold_lock = has_lock && visit.location.ip != 0 && visit.kind != Kind::Start && !is_own(visit);
     // The other thread may need that lock to begin its wait.
-    let chance = if visit.start_ns < wait.start_ns { 0.75 } else { 0.25 };
-    if may_hold_lock && max_ns > 2 * HANDOVER_NS && random.f64() < chance {
+    let chance = if visit.start_ns < wait.start_ns { MOSTLY } else { 1.0 - MOSTLY };
+    if may_hold_lock && max_ns > 2 * HANDOVER_NS && (with_lock.is_some() || random.f64() < chance) {
         let rest = Action::Stall(length_ns.min(max_ns - HANDOVER_NS));
         return Some(vec![
             visit.with(Action::Stall(HANDOVER_NS)),

@@ -147,7 +147,7 @@ fn python_has_its_own_lines() {
     let sandbox = Sandbox::new();
     let stamp = decider(&sandbox, &format!("{PYTHON} stamp"), "depends-on-clock");
     assert!(stamp["readings"][0]["site"]["source"].as_str().unwrap().ends_with("<stamp>"), "{stamp}");
-    for name in ["asyncio", "sleep"].into_iter().take(repetitions(1, 2)) {
+    for name in ["asyncio", "sleep"] {
         assert_eq!(hunt(&Sandbox::new(), &format!("{PYTHON} {name}")).0, Some(66), "{name}");
         passes(&sandbox, &format!("{PYTHON} {name} fixed"));
     }
