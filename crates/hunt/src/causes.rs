@@ -75,7 +75,7 @@ fn search(recorder: &mut Recorder<'_>, summary: &Summary) -> Result<Shrunk, Stop
     if may_have_ended_second && let Some(decided) = inputs::explain(recorder)? {
         return Ok(Shrunk::Decided(decided));
     }
-    if let Some(decided) = second::explain(recorder)? {
+    if let Some(decided) = recorder.with_half_the_time(second::explain)? {
         return Ok(Shrunk::Decided(decided));
     }
     if let Some(decided) = changes::explain(recorder, made)? {
@@ -94,7 +94,7 @@ fn search(recorder: &mut Recorder<'_>, summary: &Summary) -> Result<Shrunk, Stop
         return Ok(Shrunk::Decided(decided));
     }
     let tries_stalls_first = !made.is_empty() || provoke::fails_by_times(recorder)?;
-    if tries_stalls_first && let Some(decided) = provoke::by_stalls(recorder)? {
+    if tries_stalls_first && let Some(decided) = recorder.with_half_the_time(provoke::by_stalls)? {
         return clearest(recorder, decided);
     }
     if made.iter().any(|made| made.visit.location.ticket.is_some())
@@ -115,7 +115,7 @@ fn clearest(recorder: &mut Recorder<'_>, decided: Box<Decided>) -> Result<Shrunk
     let is_preemption = matches!(&decided.decider, Decider::Changes(it) if it.may_be_preemption());
     let is_quick = recorder.found.elapsed < SLOW_RUN;
     let pair = if is_preemption && is_quick { unless_stopped(as_preemption(recorder))? } else { None };
-    Ok(pair.map_or(Shrunk::Decided(decided), Shrunk::Pair))
+    Ok(pair.filter(|pair| pair.preemptions() <= CLEAR_PREEMPTIONS).map_or(Shrunk::Decided(decided), Shrunk::Pair))
 }
 
 /// Whether slower clocks could save the run, without making it much longer.
@@ -126,7 +126,7 @@ fn may_be_too_slow(found: &Found) -> bool {
 
 /// Explains the failure of a stalled run by preemptions, if that can be done.
 fn as_preemption(recorder: &mut Recorder<'_>) -> Result<Option<Pair>, Stop> {
-    let has_preemptions = |pair: &Pair| (1..=CLEAR_PREEMPTIONS).contains(&pair.preemptions());
+    let has_preemptions = |pair: &Pair| pair.preemptions() > 0;
     if recorder.found.made.iter().all(|made| made.visit.location.ip != 0)
         && let Shrunk::Pair(pair) = shrink(recorder, true)?
         && has_preemptions(&pair)

@@ -21,8 +21,8 @@ const OVERTIME_MARGIN: Duration = Duration::from_secs(1);
 const DELAY_MIN: Duration = Duration::from_millis(20);
 /// One run in this many may have stalls or a variation. It uses up no seed either.
 const RUNS_PER_STALLED_RUN: u64 = 3;
-/// If a plain run takes this long, all runs but one in that many may have them. Such a run mostly sleeps, or starts a runtime
-/// on which the other strategies spend their switches.
+/// If a plain run takes this long, two runs in three may have them, or all if no process has threads. Such a run mostly
+/// sleeps, or starts a runtime on which the other strategies spend their switches.
 const LONG_RUN: Duration = Duration::from_millis(500);
 /// Stalls may take half as long as the rest of the hunt, plus this.
 const STALLS_MARGIN: Duration = Duration::from_secs(2);

@@ -240,7 +240,15 @@ impl Report<'_> {
             Duration::ZERO => self.line("without that, the program passes"),
             shorter => self.line(format!("with a stall of {}, the program passes", length(shorter))),
         }
-        json!({ "changes": made, "passes_with": changes.passes_with.as_secs_f64(), "wait": wait, "overtaking": overtaking })
+        if let Some(divisor) = changes.clock_divisor {
+            self.line(format!(
+                "its clocks ran {divisor} times more slowly; at their real speed it may fail without that"
+            ));
+        }
+        json!({
+            "changes": made, "count": changes.made.len(), "passes_with": changes.passes_with.as_secs_f64(), "wait": wait,
+            "overtaking": overtaking, "clock_divisor": changes.clock_divisor,
+        })
     }
 
     fn input(&self, input: &ByInput) -> Value {

@@ -148,7 +148,7 @@ fn unconfirmed(trials: &Trials<'_>, log: &[ThreadRun]) -> Option<Pair> {
     let last_common = edits::last_common(&failing.thread_runs, &passing.thread_runs)?;
     let preemptions_before = preemptions(edits::by_domain(log).get(&trials.domain)?).len();
     // Until an edit has kept the failure, the two runs may differ by chance.
-    if preemptions(&failing.thread_runs).len() >= preemptions_before {
+    if preemptions(&failing.thread_runs).len() >= preemptions_before && preemptions_before != 1 {
         return None;
     }
     Some(Pair {

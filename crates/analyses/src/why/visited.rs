@@ -25,7 +25,7 @@ const STUB_TICKS: u64 = 6;
 pub struct Scene {
     /// Where it is.
     pub site: Site,
-    /// Those of its process, with the name of the program first.
+    /// The arguments of its process, with the name of the program first.
     pub arguments: Vec<OsString>,
     /// If that is in Go's scheduler: the name of each of the user's goroutines, and where it is.
     pub goroutines: Vec<(String, Frame)>,

@@ -25,6 +25,8 @@ pub struct ByChanges {
     pub made: Vec<Made>,
     /// The changes have brought the failure about only in some trials, so the stall has not been shortened.
     pub needs_luck: bool,
+    /// How many times more slowly the clocks of both runs went.
+    pub clock_divisor: Option<u32>,
     /// The length of the last stall in the passing run.
     pub passes_with: Duration,
     /// The longest wait of another thread that has expired during that stall, if it accounts for most of it.
@@ -279,6 +281,7 @@ impl Search<'_, '_> {
         let decider = Decider::Changes(ByChanges {
             made,
             needs_luck,
+            clock_divisor: self.recorder.plan.clock_divisor,
             passes_with: Duration::from_nanos(length_ns),
             wait,
             overtaking,

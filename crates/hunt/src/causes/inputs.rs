@@ -17,6 +17,8 @@ use relive_trace::stalls::{Kind, Visit};
 const SCHEDULES: [Steering; 3] = [Steering::OtherSeed(0), Steering::OtherSeed(4), Steering::OtherSeed(1)];
 /// The most processes whose random bytes are tried besides the failed one's.
 const OTHERS_MAX: usize = 4;
+/// How often other random bytes must fail, and the same ones pass, before they take the blame from a schedule.
+const ROUNDS_TO_OVERRULE: u32 = 4;
 /// By how many nanoseconds each variant moves the clocks on. The small steps come first, because they break no limit.
 const SHIFTS: [u64; 8] = [
     500_300_700,
@@ -208,12 +210,18 @@ pub(super) fn overrule_order(recorder: &mut Recorder<'_>, pair: &Pair) -> Result
         order = &[];
     }
     let inputs = recorder.inputs.clone();
-    for variant in 0..SHIFTS.len() {
-        recorder.inputs = all_varied(&inputs, &[Source::Random, Source::AtRandom, Source::TimeStamp], variant);
-        let mut verdict = || recorder.record(1, Schedule::Script(order)).map(|it| it.verdict);
-        if verdict()? == Verdict::Fails && verdict()? == Verdict::Fails {
-            return Ok(true);
+    let mut gives = |inputs: &Inputs, verdict: Verdict| {
+        recorder.inputs = inputs.clone();
+        recorder.record(1, Schedule::Script(order)).map(|observed| observed.verdict == verdict)
+    };
+    'variants: for variant in 0..SHIFTS.len() {
+        let varied = all_varied(&inputs, &[Source::Random, Source::AtRandom, Source::TimeStamp], variant);
+        for _ in 0..ROUNDS_TO_OVERRULE {
+            if !gives(&varied, Verdict::Fails)? || !gives(&inputs, Verdict::Passes)? {
+                continue 'variants;
+            }
         }
+        return Ok(true);
     }
     Ok(false)
 }

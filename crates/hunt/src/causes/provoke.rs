@@ -6,7 +6,7 @@ use super::confirm::{confirm, trial};
 use crate::own_cost::end_of;
 use crate::recorder::{Inputs, Logged, Recorder};
 use crate::stalls::{Log, Made, Stalls};
-use crate::trials::{Stop, Verdict};
+use crate::trials::{Files, Stop, Verdict};
 use relive_trace::script::source;
 use relive_trace::stalls::Action;
 use std::io;
@@ -62,7 +62,7 @@ pub(super) fn fails_by_times(recorder: &mut Recorder<'_>) -> Result<bool, Stop> 
         && trial(recorder, &inputs, &[])?.verdict == Verdict::Fails)
 }
 
-/// Tries stalls in a program with a limit so tight that no recording keeps it, but for one with slower clocks.
+/// Tries stalls in a program with a limit so tight that no recording keeps it, unless its clocks are slowed.
 pub(super) fn under_slow_clocks(recorder: &mut Recorder<'_>) -> Result<Option<Box<Decided>>, Stop> {
     let inputs = recorder.inputs_from(&[source::RANDOM]);
     if trial(recorder, &inputs, &[])?.verdict != Verdict::Fails {
@@ -80,9 +80,12 @@ pub(super) fn under_slow_clocks(recorder: &mut Recorder<'_>) -> Result<Option<Bo
 fn search(recorder: &mut Recorder<'_>, inputs: &Inputs, plain: Logged) -> Result<Option<Box<Decided>>, Stop> {
     // A runner has one exit status for all failures, and a stall may break another assertion.
     let usual = lines_in(&plain.files.paths().output())?;
-    let lines_of_failure = lines_in(&recorder.found.output)?;
-    let is_same = |lines: &[String]| {
-        lines_of_failure.is_empty() || lines.iter().all(|line| usual.contains(line) || lines_of_failure.contains(line))
+    let mut of_failure = lines_in(&recorder.found.output)?;
+    of_failure.retain(|line| !usual.contains(line));
+    let is_same = |files: &Files| -> io::Result<bool> {
+        let mut lines = lines_in(&files.paths().output())?;
+        lines.retain(|line| !usual.contains(line));
+        Ok(lines.is_empty() == of_failure.is_empty() && lines.iter().all(|line| of_failure.contains(line)))
     };
     let mut stalls = Stalls::new(recorder.options.seed, Log::new(plain.visits, &plain.files.paths().trace()));
     let mut attempts_left = ATTEMPTS;
@@ -102,15 +105,19 @@ fn search(recorder: &mut Recorder<'_>, inputs: &Inputs, plain: Logged) -> Result
         let Some(changes) = first.take().or_else(drawn) else { continue };
         let logged = trial(recorder, inputs, &changes)?;
         stalls.log.compare_with(&logged.visits);
-        if logged.verdict != Verdict::Fails || !is_same(&lines_in(&logged.files.paths().output())?) {
+        if logged.verdict != Verdict::Fails || !is_same(&logged.files)? {
             continue;
         }
         // Among so many plans, one confirmation could be luck.
         if confirm(recorder, inputs, &changes)?.is_some() {
-            let decided = explain(recorder, &Made::among(&logged.visits, &changes))?;
+            if let Some(decided) = explain(recorder, &Made::among(&logged.visits, &changes))?
+                && is_same(&decided.failing)?
+            {
+                return Ok(Some(decided));
+            }
             attempts_left -= 1;
-            if decided.is_some() || attempts_left == 0 {
-                return Ok(decided);
+            if attempts_left == 0 {
+                break;
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The kinds of mistake that stalls and variations look for, and how a plan for each is drawn.
 
-use super::log::Log;
+use super::log::{Log, busiest_thread};
 use super::{Planned, Variation};
 use crate::phase::phase_of;
 use fastrand::Rng;
@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 const MILLISECOND: u64 = 1_000_000;
 /// The other strategies outlast shorter waits.
 const LIMIT_MIN_NS: u64 = MILLISECOND * 9 / 10;
-/// The time that another thread gets to act on what a stall has done. No stall is shorter.
+/// The time that another thread gets to act on what a stall has done.
 const MARGIN_NS: u64 = 20 * MILLISECOND;
 /// Python takes its interpreter lock from a thread after 5 ms.
 const HANDOVER_NS: u64 = 12 * MILLISECOND;
@@ -137,12 +137,12 @@ fn slow_thread(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Vec<Change>> 
     let since_ns = log.second_thread_ns()?.saturating_sub(MARGIN_NS);
     let may_matter = |visit: &Visit| visit.kind.is_interaction() && visit.start_ns >= since_ns;
     let target = log.draw(random, |visit| if may_matter(visit) { log.weight_of_thread(visit) } else { 0.0 })?;
-    // The busiest thread tends to be the one that makes the test's assertions.
-    let thread = if random.bool() { log.busiest_thread(target.location.process)? } else { target.location.thread };
+    let thread =
+        if random.bool() { busiest_thread(&log.visits, target.location.process)? } else { target.location.thread };
     let own: Vec<(&Visit, u32)> = log.interactions(thread).filter(|(visit, _)| may_matter(visit)).collect();
     let index = (0..own.len()).min_by_key(|&index| own[index].0.start_ns.abs_diff(target.start_ns))?;
     // A stall can lead to interactions that the log does not have.
-    let count = random.choice(SERIES_LENGTHS)?.min(2 * own.len() as u64);
+    let count = random.choice(SERIES_LENGTHS)?.min(2 * own.len() as u64).min(max_ns.div_ceil(MILLISECOND));
     let earlier = &own[index.saturating_sub(random.usize(..=count as usize / 2))..=index];
     let (first, _) = earlier.iter().min_by_key(|&&(visit, repeats)| (Reverse(repeats), visit.number))?;
     let action = Action::Stall((max_ns / count).min(log.length_ns + MILLISECOND));
@@ -175,7 +175,7 @@ fn hidden_limit(log: &Log, random: &mut Rng, max_ns: u64) -> Option<Change> {
     Some(visit.with(any_length(random, max_ns)))
 }
 
-/// A reading of the wall clock that follows another one. The kernel makes one for each change of a file.
+/// A reading of the wall clock that follows another one. The kernel makes one when it creates, truncates or removes a file.
 fn later_reading<'a>(log: &'a Log, random: &mut Rng) -> Option<&'a Visit> {
     let changes_name = |visit: &Visit| matches!(order_of(visit), Some(Order::ChangesNames | Order::ByOpenFlags(_)));
     let is_reading =

@@ -57,7 +57,16 @@ fn shared_objects(visits: &[Visit]) -> HashSet<u64> {
     calls().filter(is_shared).map(|it| it.object).collect()
 }
 
-/// The threads, other than the first of a process, that spend most of its life in repeated waits at one place.
+/// The thread of `process` that visits the most places. It tends to be the one that makes the test's assertions.
+pub(super) fn busiest_thread(visits: &[Visit], process: u32) -> Option<u32> {
+    let mut places: BTreeMap<u32, HashSet<u64>> = BTreeMap::new();
+    for visit in visits.iter().filter(|visit| visit.location.process == process) {
+        places.entry(visit.location.thread).or_default().insert(visit.place);
+    }
+    places.into_iter().max_by_key(|(_, places)| places.len()).map(|(thread, _)| thread)
+}
+
+/// The threads, other than the first and the busiest of a process, that spend most of its life in repeated waits at one place.
 pub(crate) fn periodic_threads(visits: &[Visit]) -> HashSet<u32> {
     let firsts: HashMap<u32, &Visit> = visits.iter().rev().map(|visit| (visit.location.process, visit)).collect();
     let ends_ns: HashMap<u32, u64> = visits.iter().map(|visit| (visit.location.process, visit.start_ns)).collect();
@@ -74,6 +83,7 @@ pub(crate) fn periodic_threads(visits: &[Visit]) -> HashSet<u32> {
         thread != firsts[&process].location.thread
             && is_endless
             && expired_ns.saturating_add(last.limit_ns) > life_ns / 2
+            && Some(thread) != busiest_thread(visits, process)
     };
     waits.values().filter(is_periodic).map(|waits| waits[0].location.thread).collect()
 }
@@ -150,15 +160,6 @@ impl Log {
 
     pub(super) fn is_periodic(&self, visit: &Visit) -> bool {
         self.periodic_threads.contains(&visit.location.thread)
-    }
-
-    /// The thread of `process` with the most visits.
-    pub(super) fn busiest_thread(&self, process: u32) -> Option<u32> {
-        let mut counts: BTreeMap<u32, u32> = BTreeMap::new();
-        for visit in self.visits.iter().filter(|visit| visit.location.process == process && !self.is_periodic(visit)) {
-            *counts.entry(visit.location.thread).or_default() += 1;
-        }
-        counts.into_iter().max_by_key(|&(_, count)| count).map(|(thread, _)| thread)
     }
 
     /// When a second thread or process has made its first visit.

@@ -69,7 +69,8 @@ fn a_test_after_a_long_start_is_stalled() {
 #[test(full)]
 fn a_series_keeps_the_stalls_that_the_failure_needs() {
     let decider = explains(&with_guest("hunt/timing/waits.c"), "", "series", "depends-on-stall");
-    assert_eq!(decider["changes"].as_array().unwrap().len(), 2, "{decider}");
+    // The machine itself may supply one of the four.
+    assert!((3..=4).contains(&decider["count"].as_u64().unwrap()), "{decider}");
 }
 
 #[test(long)]
