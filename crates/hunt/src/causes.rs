@@ -3,6 +3,7 @@
 mod changes;
 mod confirm;
 mod inputs;
+mod overrule;
 mod provoke;
 mod second;
 
@@ -55,7 +56,7 @@ pub fn explain(
     let mut recorder = Recorder::new(options, found, summary, deadline, on_run)?;
     let shrunk = search(&mut recorder, summary).and_then(|mut shrunk| {
         if let Shrunk::Pair(pair) = &mut shrunk {
-            pair.depends_on_random = unless_stopped(inputs::overrule_order(&mut recorder, pair))?;
+            pair.overruled_by = overrule::find(&mut recorder, pair)?;
         }
         Ok(shrunk)
     });

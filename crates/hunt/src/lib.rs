@@ -53,7 +53,7 @@ use relive_trace::script::ThreadRun;
 use runners::KnownSigns;
 pub use runners::NoTest;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-pub use shrink::{Pair, RUNS_MAX, Shrunk};
+pub use shrink::{Overruling, Pair, RUNS_MAX, Shrunk};
 pub use stalls::{Made, Variation};
 use std::ffi::{OsStr, OsString};
 use std::io;

@@ -22,7 +22,7 @@ pub(super) struct Given {
     process_key: u64,
     seed: u64,
     /// The other sources keep their real values.
-    sources: Vec<usize>,
+    pub(super) sources: Vec<usize>,
     pub(super) readings: Vec<Reading>,
 }
 

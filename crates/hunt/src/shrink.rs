@@ -32,6 +32,15 @@ const CONFIRMATIONS: usize = 4;
 /// This many of a schedule's last preemptions are tried on their own.
 const LAST_PREEMPTIONS: usize = 3;
 
+/// A kind of input that another order of the threads hands out differently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Overruling {
+    /// Random bytes.
+    Random,
+    /// Readings of clocks.
+    Times,
+}
+
 /// A failing and a passing run. Dropping it removes their files.
 #[derive(Debug)]
 pub struct Pair {
@@ -45,8 +54,8 @@ pub struct Pair {
     pub is_minimal: bool,
     /// The passing run has the same preemptions, but no buffered stores.
     pub needs_buffering: bool,
-    /// The passing schedule fails with other random bytes.
-    pub depends_on_random: bool,
+    /// The input by which one and the same schedule fails or passes. The two schedules then explain nothing.
+    pub overruled_by: Option<Overruling>,
 }
 
 impl Pair {
@@ -158,7 +167,7 @@ fn unconfirmed(trials: &Trials<'_>, log: &[ThreadRun]) -> Option<Pair> {
         preemptions_before,
         is_minimal: false,
         needs_buffering: false,
-        depends_on_random: false,
+        overruled_by: None,
     })
 }
 
@@ -226,7 +235,7 @@ fn search(trials: &mut Trials<'_>, log: &[ThreadRun]) -> Result<Shrunk, Stop> {
         preemptions_before,
         is_minimal,
         needs_buffering,
-        depends_on_random: false,
+        overruled_by: None,
     }))
 }
 

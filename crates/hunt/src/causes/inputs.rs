@@ -5,11 +5,9 @@
 use super::{Decided, Decider, unless_stopped};
 use crate::recorder::{Inputs, Recorder};
 use crate::script::Reading;
-use crate::shrink::Pair;
-use crate::trials::{Schedule, Stop, Verdict};
+use crate::trials::{Stop, Verdict};
 use fastrand::Rng;
 use relive_session::record::Steering;
-use relive_trace::recording::Recording;
 use relive_trace::script::source;
 use relive_trace::stalls::{Kind, Visit};
 
@@ -17,10 +15,8 @@ use relive_trace::stalls::{Kind, Visit};
 const SCHEDULES: [Steering; 3] = [Steering::OtherSeed(0), Steering::OtherSeed(4), Steering::OtherSeed(1)];
 /// The most processes whose random bytes are tried besides the failed one's.
 const OTHERS_MAX: usize = 4;
-/// How often other random bytes must fail, and the same ones pass, before they take the blame from a schedule.
-const ROUNDS_TO_OVERRULE: u32 = 4;
 /// By how many nanoseconds each variant moves the clocks on. The small steps come first, because they break no limit.
-const SHIFTS: [u64; 8] = [
+pub(super) const SHIFTS: [u64; 8] = [
     500_300_700,
     251_234_567,
     777_777_777,
@@ -108,7 +104,7 @@ fn verdict(recorder: &mut Recorder<'_>, inputs: &Inputs) -> Result<Verdict, Stop
     Ok(recorder.log(Steering::Plain, inputs, &[])?.verdict)
 }
 
-fn all_varied(inputs: &Inputs, sources: &[Source], variant: usize) -> Inputs {
+pub(super) fn all_varied(inputs: &Inputs, sources: &[Source], variant: usize) -> Inputs {
     sources.iter().fold(inputs.clone(), |inputs, source| source.varied(inputs, variant, 0))
 }
 
@@ -195,33 +191,4 @@ fn narrow(
     let next = readings.get(kept.end).map(|next| next.value).filter(ends_second).and(visits.next());
     let decider = Decider::Input(ByInput { source, reading, next });
     Ok(Some(Decided { decider, failing: failing.files, passing: passing.files }))
-}
-
-/// Whether a passing order without preemptions fails with other random bytes. Where each thread has its own generator, as
-/// in Go, another order only draws another number.
-pub(super) fn overrule_order(recorder: &mut Recorder<'_>, pair: &Pair) -> Result<bool, Stop> {
-    let mut order = &pair.passing.thread_runs[..];
-    if pair.preemptions() > 0 {
-        let may_be_go =
-            Recording::open(&recorder.found.trace).is_ok_and(|it| it.is_at_syscall_level(recorder.failed_process));
-        if !may_be_go || pair.needs_buffering {
-            return Ok(false);
-        }
-        order = &[];
-    }
-    let inputs = recorder.inputs.clone();
-    let mut gives = |inputs: &Inputs, verdict: Verdict| {
-        recorder.inputs = inputs.clone();
-        recorder.record(1, Schedule::Script(order)).map(|observed| observed.verdict == verdict)
-    };
-    'variants: for variant in 0..SHIFTS.len() {
-        let varied = all_varied(&inputs, &[Source::Random, Source::AtRandom, Source::TimeStamp], variant);
-        for _ in 0..ROUNDS_TO_OVERRULE {
-            if !gives(&varied, Verdict::Fails)? || !gives(&inputs, Verdict::Passes)? {
-                continue 'variants;
-            }
-        }
-        return Ok(true);
-    }
-    Ok(false)
 }

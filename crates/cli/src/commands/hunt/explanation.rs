@@ -6,7 +6,7 @@ use super::report::PASSING;
 use crate::cause::{self, Detail, Request};
 use crate::{embedded, message, output};
 use anyhow::Result;
-use relive_hunt::{Failure, Pair, Shrunk, compare};
+use relive_hunt::{Failure, Overruling, Pair, Shrunk, compare};
 use relive_timeline::interleaving::{Comparison, Row};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -31,7 +31,11 @@ pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, limit: Li
         Shrunk::Pair(pair) if pair.needs_buffering => {
             ("missing-fence", "the failure needs a load that passes an earlier store, as x86 allows".to_owned())
         }
-        Shrunk::Pair(pair) if pair.depends_on_random => (
+        Shrunk::Pair(Pair { overruled_by: Some(Overruling::Times), .. }) => (
+            "depends-on-clock",
+            "the program fails or passes by the times that it measures, which include relive's own cost".to_owned(),
+        ),
+        Shrunk::Pair(Pair { overruled_by: Some(Overruling::Random), .. }) => (
             "depends-on-random",
             "one order of the threads fails or passes by the random bytes that the program gets".to_owned(),
         ),
@@ -116,7 +120,7 @@ fn show_schedules(pair: &Pair, folder: &Path, limit: Limit) -> Value {
     let comparison = if pair.needs_buffering { None } else { limit.within(compared).inspect_err(complain).ok() };
     let terminal = rustix::termios::tcgetwinsize(std::io::stderr());
     let columns = terminal.map_or(LOG_COLUMNS, |size| usize::from(size.ws_col).max(COLUMNS_MIN));
-    if let Some(comparison) = comparison.as_ref().filter(|it| !it.failing.is_empty()) {
+    if let Some(comparison) = comparison.as_ref().filter(|it| !it.failing.is_empty() && pair.overruled_by.is_none()) {
         side_by_side(comparison, columns).iter().for_each(message::say);
     }
     json!({

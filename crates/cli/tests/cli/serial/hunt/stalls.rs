@@ -101,6 +101,14 @@ fn only_the_reading_that_decides_is_blamed() {
 }
 
 #[test(full)]
+fn an_order_that_only_hands_out_other_times_is_not_blamed() {
+    let (_, result) = hunt(&with_guest("hunt/timing/measured.c"), "--why ./program");
+    // No order passes if the machine has held up the quick thread too.
+    let verdict = result["failure"]["why"]["verdict"].as_str();
+    assert!(matches!(verdict, Some("depends-on-clock" | "always-fails")), "{result}");
+}
+
+#[test(full)]
 fn each_variation_is_found_and_named() {
     let sandbox = with_guest("hunt/timing/waits.c");
     explains(&sandbox, "--vary reads", "reads", "depends-on-variation");
