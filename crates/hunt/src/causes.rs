@@ -84,7 +84,7 @@ fn search(recorder: &mut Recorder<'_>, summary: &Summary) -> Result<Shrunk, Stop
     }
     if !can_pass
         && may_be_too_slow(recorder.found)
-        && let Some(decided) = provoke::under_slow_clocks(recorder)?
+        && let Some(decided) = recorder.with_half_the_time(provoke::under_slow_clocks)?
     {
         return Ok(Shrunk::Decided(decided));
     }

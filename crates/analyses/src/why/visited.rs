@@ -45,7 +45,8 @@ fn moment(inspector: &mut Inspector<'_>, location: &Location) -> Result<Moment, 
     };
     let start = if ticket == 0 { inspector.start_of_first_run()? } else { inspector.start_of_run(ticket)? };
     let at = Moment { clock: start + location.count, ip: location.ip };
-    if at.ip != 0 {
+    // A replay cannot halt at every point. The last call before such a one stands for it.
+    if at.ip != 0 && !matches!(inspector.go_to(at), Err(EngineError::Unrepeatable)) {
         return Ok(at);
     }
     match last_before(inspector, Moment { clock: at.clock + 1, ip: 0 }) {
@@ -100,7 +101,7 @@ pub fn scene_at(replayer: Replayer, location: &Location) -> Result<Scene, WhyErr
                     ..site
                 };
             }
-        } else if frames::is_system(&site.place) {
+        } else if frames::is_system(&site.place) || site.place.line.is_none() {
             goroutines.extend(threads.iter().filter_map(|thread| Some((thread.name.clone(), users_frame(thread)?))));
         }
         Ok(Scene { site, arguments, goroutines })

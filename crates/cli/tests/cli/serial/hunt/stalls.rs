@@ -173,4 +173,6 @@ fn a_goroutine_is_stalled_and_a_woken_one_goes_first() {
         assert_eq!(shell(&sandbox, "$RELIVE replay found").status, Some(1), "{arguments}");
         succeeds(&sandbox, "rm -r found");
     }
+    let said = shell(&sandbox, "$RELIVE hunt --why --seed 1 -o found ./program limit").stderr;
+    assert!(said.contains("had a stall") && !said.contains("can't find a line"), "{said}");
 }
