@@ -70,7 +70,8 @@ pub fn scene_at(replayer: Replayer, location: &Location) -> Result<Scene, WhyErr
         let arguments = inspector.arguments().unwrap_or_default();
         let at = moment(&mut inspector, location)?;
         // A point is exact, but the last call before a moment may be another thread's.
-        if inspector.go_to(at)?.thread != location.thread && location.ip == 0 {
+        let is_at_point = location.ip != 0 && at.ip == location.ip;
+        if inspector.go_to(at)?.thread != location.thread && !is_at_point {
             return Err(EngineError::Unrepeatable.into());
         }
         let layout = Layout::new(replayer, inspector.mappings()?);
