@@ -87,7 +87,9 @@ pub fn headline(decider: &Decider) -> (&'static str, String) {
                 ("depends-on-stall", condition)
             }
         },
-        Decider::EndOfSecond(_) => ("depends-on-clock", "if a new second begins at a certain place".into()),
+        Decider::EndOfSecond(_) => {
+            ("depends-on-clock", "if a new second begins while one of its threads is held up".into())
+        }
         Decider::Input(ByInput { reading: Some((_, [time, _])), next: Some(_), .. }) => {
             let is_last_second = (Duration::from_nanos(*time).as_secs() + 1).is_multiple_of(SECONDS_PER_DAY);
             let event = if is_last_second { "midnight (UTC) comes" } else { "a new second begins" };
@@ -242,7 +244,7 @@ impl Report<'_> {
         }
         if let Some(divisor) = changes.clock_divisor {
             self.line(format!(
-                "its clocks ran {divisor} times more slowly; at their real speed it may fail without that"
+                "relive slowed the clocks of both runs {divisor} times; at real speed the program may fail anyway"
             ));
         }
         json!({

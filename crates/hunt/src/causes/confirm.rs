@@ -132,7 +132,7 @@ mod tests {
                 }
             }
         };
-        (0..1000).filter(|_| is_confirmed()).count()
+        (0..1000).map(|_| usize::from(is_confirmed())).sum()
     }
 
     #[test]
