@@ -2,9 +2,9 @@
 #![no_main]
 #![allow(dead_code)]
 
-#[path = "../../crates/trace/tests/format/fuzzed.rs"]
+#[path = "../../crates/shared/trace/tests/format/fuzzed.rs"]
 mod fuzzed;
-#[path = "../../crates/trace/tests/format/writer.rs"]
+#[path = "../../crates/shared/trace/tests/format/writer.rs"]
 mod writer;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| fuzzed::condition(input));

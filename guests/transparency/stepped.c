@@ -1,5 +1,5 @@
 // Makes one kind of call after another, as a tracer orders. The tracer single-steps each call and sends signals between
-// two instructions (crates/testing/src/stepping.rs). A replay checks where each handler ran.
+// two instructions (crates/dev/testing/src/stepping.rs). A replay checks where each handler ran.
 //
 // usage: stepped RELEASES
 //

@@ -1,7 +1,7 @@
 //! `cargo xtask stress`: records and replays the guests on oversubscribed processors, with random stops.
 //!
 //! This only builds relive and starts the test, which shares its checks with the guests' other tests. It is in
-//! `crates/testing/src/stress.rs`.
+//! `crates/dev/testing/src/stress.rs`.
 
 use crate::run::{self, Outcome};
 

@@ -5,6 +5,6 @@ import globals from "globals";
 export default [
   js.configs.recommended,
   { rules: { eqeqeq: "error", "max-lines-per-function": ["error", 70], "max-lines": ["error", 500] } },
-  { files: ["crates/timeline/page/*.js"], languageOptions: { globals: globals.browser } },
+  { files: ["crates/launcher/timeline/page/*.js"], languageOptions: { globals: globals.browser } },
   { files: ["**/*.cjs"], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
 ];

@@ -13,7 +13,7 @@ use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use relive_analyses::why::{self, Explanation, Progress, Question, WhyError};
 use relive_checkpoints::arguments::arguments_of;
-use relive_host::launch::supervise::Outcome;
+use relive_processes::launch::supervise::Outcome;
 use relive_session::replay::{Allow, Replayer};
 use relive_store::failure::{FailedProcess, crashed_process, describe_process, failed_process};
 use relive_timeline::locks::Report;

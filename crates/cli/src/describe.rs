@@ -1,9 +1,9 @@
 //! Phrases about a recording, mostly about how it ended, that several commands print.
 
 use crate::output;
-use relive_host::launch::signals;
-use relive_host::launch::supervise::Outcome;
 use relive_library_session::Tape;
+use relive_processes::launch::signals;
+use relive_processes::launch::supervise::Outcome;
 use relive_session::mpi::JobTrace;
 use relive_store::ring::Stale;
 use relive_trace::layout::stop;

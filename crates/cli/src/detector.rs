@@ -12,12 +12,12 @@ use relive_analyses::races::stops::{self, RaceStopError};
 use relive_analyses::races::{self, AnalysisExtras, Pass, RaceAnalysis, scope};
 use relive_binaries::ordered_accesses::{AccessLists, Declared, OrderedAccesses};
 use relive_checkpoints::race_stops::RaceStops;
-use relive_findings::raw::Certainty;
-use relive_findings::raw::RawUnobserved;
-use relive_findings::{Options, Report, Style, Suppressions, Verdict, rule_file, sarif};
-use relive_host::launch::signals::BlockedSignals;
-use relive_host::program::final_obstacle;
-use relive_host::restrictions::AddressSpaceLimit;
+use relive_processes::launch::signals::BlockedSignals;
+use relive_processes::program::final_obstacle;
+use relive_processes::restrictions::AddressSpaceLimit;
+use relive_race_reports::raw::Certainty;
+use relive_race_reports::raw::RawUnobserved;
+use relive_race_reports::{Options, Report, Style, Suppressions, Verdict, rule_file, sarif};
 use relive_session::replay::divergence::Report as DivergenceReport;
 use relive_session::replay::{Allow, OUT_OF_TIME, Replayer};
 use relive_store::{process_tree, source_facts};
@@ -128,7 +128,7 @@ pub(crate) fn first_race(replayer: &Replayer, diverged: &DivergenceReport, setti
     let analysis = run_passes(searching, &options, AnalysisExtras::default(), &bar, |_| {}).ok()?;
     // A later race, or one that may be an atomic access, can be an effect of the divergence or no race at all.
     let report = Report::new(&analysis.found, &options);
-    report.races.first().filter(|race| race.certainty == Certainty::Certain).map(relive_findings::text::headline)
+    report.races.first().filter(|race| race.certainty == Certainty::Certain).map(relive_race_reports::text::headline)
 }
 
 /// The races of the trace in `folder`: those that the last analysis has saved, or else those of a new one. Returns `None`

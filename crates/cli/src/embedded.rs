@@ -10,9 +10,9 @@ mod in_memory;
 pub(crate) use in_memory::{is_in_memory, remove_links};
 
 use anyhow::{Context, Result, anyhow, bail};
-use relive_host::file_limit;
-use relive_host::launch::{Runtime, loading, prelink};
-use relive_host::private_folder;
+use relive_processes::file_limit;
+use relive_processes::launch::{Runtime, loading, prelink};
+use relive_processes::private_folder;
 use std::env;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
@@ -142,7 +142,7 @@ fn asan_compatible_link(library: PathBuf) -> PathBuf {
 /// Whether one of the runtime libraries is loaded into this process, that is, relive itself is being recorded or
 /// replayed.
 pub(crate) fn is_recorded() -> bool {
-    [&LIBRARY, &LIBRARY_LEVEL].iter().any(|runtime| relive_host::nested::is_recorded(runtime.name))
+    [&LIBRARY, &LIBRARY_LEVEL].iter().any(|runtime| relive_processes::nested::is_recorded(runtime.name))
 }
 
 impl Embedded {

@@ -1,7 +1,7 @@
 //! relive's own exit statuses, and the error that carries one to `main`.
 
 use anyhow::Error;
-use relive_host::program::ProgramError;
+use relive_processes::program::ProgramError;
 
 /// The exit status for a divergence or a failure of relive itself.
 pub(crate) const OWN_FAILURE: u8 = 125;

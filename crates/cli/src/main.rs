@@ -25,7 +25,7 @@ mod version;
 
 use clap::FromArgMatches;
 use commands::{Arguments, Command};
-use relive_host::file_limit;
+use relive_processes::file_limit;
 use std::process::ExitCode;
 
 /// The exit status for an invalid command line.

@@ -6,7 +6,7 @@
 use anstream::AutoStream;
 use anstyle::{AnsiColor, Style};
 use anyhow::Result;
-pub(crate) use relive_host::shell::{command, word};
+pub(crate) use relive_processes::shell::{command, word};
 use relive_timeline::printable;
 use serde::Serialize;
 use std::fmt::Write as _;

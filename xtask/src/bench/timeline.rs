@@ -90,7 +90,7 @@ fn commands(paths: &Paths, options: &Options) -> Result<Vec<(String, String)>> {
     }
     let mut browser = Command::new("node");
     browser
-        .arg(crate::run::root().join("crates/testing/readers/browse.cjs"))
+        .arg(crate::run::root().join("crates/dev/testing/readers/browse.cjs"))
         .arg(&file)
         .env("NODE_PATH", web::modules());
     let visits =

@@ -99,7 +99,7 @@ fn exercise(prefix: &Path, folder: &Path) -> Result {
     expect(&binary, names_tally(&stopped), "gdb does not stop at the race of tally")?;
     // The server hides the runtime from gdb. With ptrace, gdb can be asked for one of its source files.
     let debugged = relive_with(at_race, &["--ptrace", "--gdb-command=info sources preload/src/mutex.rs"])?;
-    let has_lines = String::from_utf8_lossy(&debugged.stdout).contains("fronts/preload/src/mutex.rs");
+    let has_lines = String::from_utf8_lossy(&debugged.stdout).contains("crates/program/fronts/preload/src/mutex.rs");
     expect(&binary, has_lines, "gdb finds no line tables for the runtime's frames")?;
     println!("dist: {} ({} KiB) records, replays and finds races", binary.display(), bytes.div_ceil(1024));
     Ok(())

@@ -9,8 +9,8 @@ use std::process::Command;
 
 const FILES: [&str; 3] = ["package.json", "package-lock.json", "eslint.config.mjs"];
 /// The page's script, and the test that drives it.
-const SOURCE: &str = "crates/timeline/page";
-const TESTS: &str = "crates/testing/readers";
+const SOURCE: &str = "crates/launcher/timeline/page";
+const TESTS: &str = "crates/dev/testing/readers";
 /// Scripts of the field test.
 const WORKLOADS: &str = "workloads/field";
 const GUESTS: &str = "guests/**/*.cjs";

@@ -6,7 +6,7 @@ use crate::setup::pypi;
 use std::process::Command;
 
 /// The Python files that are part of relive. mypy checks them too.
-const PYTHON_SOURCE: [&str; 2] = ["crates/gdb/src/server/hide_runtime.py", "editors/gdb_step_back.py"];
+const PYTHON_SOURCE: [&str; 2] = ["crates/launcher/gdb/src/server/hide_runtime.py", "editors/gdb_step_back.py"];
 /// The Python files and folders that ruff checks. Add each new one.
 const PYTHON_FILES: &[&str] = &[
     "guests/hunt/test_sleep.py",
@@ -16,7 +16,7 @@ const PYTHON_FILES: &[&str] = &[
     "guests/languages",
     "guests/mpi/workers.py",
     "guests/serial/threads.py",
-    "crates/testing/readers",
+    "crates/dev/testing/readers",
     "workloads/field",
 ];
 

@@ -9,14 +9,17 @@ use std::path::Path;
 
 /// The top-level modules of each layered crate, from the highest layer to the lowest.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("crates/rt", &["syscall_level", "environment", "lifecycle", "gate", "tools", "stream", "state"]),
     (
-        "crates/patch",
+        "crates/program/rt",
+        &["syscall_level", "environment", "lifecycle", "gate", "scheduler", "tools", "stream", "state"],
+    ),
+    (
+        "crates/shared/patch",
         &["handover", "allocator", "breakpoint", "atomics", "nondet", "syscalls", "vdso", "rewrite", "analysis"],
     ),
-    ("crates/sys", &["interpose", "image", "sync", "linux", "abi"]),
-    ("crates/session", &["replay", "record", "mpi"]),
-    ("crates/analyses", &["search", "why", "core_dump", "logical", "timeline", "races"]),
+    ("crates/shared/sys", &["interpose", "image", "sync", "linux", "abi"]),
+    ("crates/launcher/session", &["replay", "record", "mpi"]),
+    ("crates/launcher/analyses", &["search", "why", "core_dump", "logical", "timeline", "races"]),
     (
         "crates/cli",
         &[
@@ -30,18 +33,18 @@ const LAYERS: &[(&str, &[&str])] = &[
 const CLI: &str = "crates/cli/src/";
 
 /// The list of exceptions: the one file of `rt` that may name any layer, and that any layer may use.
-const UPCALLS: &str = "crates/rt/src/upcalls.rs";
+const UPCALLS: &str = "crates/program/rt/src/upcalls.rs";
 
 /// A method can call upwards without naming a layer, so these types have methods only in the given folders.
 const METHODS: &[(&str, &[&str])] = &[
-    ("Thread", &["crates/rt/src/state", "crates/rt/src/gate"]),
-    ("Replay", &["crates/rt/src/state", "crates/rt/src/gate"]),
+    ("Thread", &["crates/program/rt/src/state", "crates/program/rt/src/gate"]),
+    ("Replay", &["crates/program/rt/src/state", "crates/program/rt/src/gate"]),
 ];
 
 /// Checks the file `name` (from the repository root), whose content is `text`.
 pub(super) fn check(name: &str, text: &str, findings: &mut Findings) {
     let names_observer = text.contains("relive_rt_");
-    if names_observer && name.starts_with("fronts/") && !name.ends_with("/observers.rs") {
+    if names_observer && name.starts_with("crates/program/fronts/") && !name.ends_with("/observers.rs") {
         let what = "an interceptor names a crate above the runtime: report an `Action`, or ask the gate's `Steering`";
         findings.errors.push(Finding::new(name, what));
     }
@@ -67,7 +70,7 @@ pub(super) fn check(name: &str, text: &str, findings: &mut Findings) {
             }
         }
     }
-    for (line, implemented) in found.impls.iter().filter(|_| name.starts_with("crates/rt/")) {
+    for (line, implemented) in found.impls.iter().filter(|_| name.starts_with("crates/program/rt/")) {
         let allowed = METHODS.iter().find(|(kind, _)| kind == implemented).map(|(_, folders)| *folders);
         if let Some(folders) = allowed.filter(|folders| !folders.iter().any(|folder| name.starts_with(folder))) {
             let what = format!("`impl {implemented}` belongs in {}", folders.join(" or "));
@@ -204,7 +207,7 @@ mod tests {
             "mod inner { fn f() { super::super::super::gate::g() } }",
             "#[cfg(test)] use crate::gate::a; use crate::gate::b;",
         ] {
-            assert_eq!(errors("crates/rt/src/stream/a.rs", text), 1, "{text}");
+            assert_eq!(errors("crates/program/rt/src/stream/a.rs", text), 1, "{text}");
         }
     }
 
@@ -215,7 +218,7 @@ mod tests {
             "#[cfg(test)] mod tests { use crate::gate::record; }",
             "/// See [`crate::gate`].\nfn f() {}",
         ] {
-            assert_eq!(errors("crates/rt/src/stream/a.rs", text), 0, "{text}");
+            assert_eq!(errors("crates/program/rt/src/stream/a.rs", text), 0, "{text}");
         }
         assert_eq!(errors(UPCALLS, "use crate::environment;"), 0);
     }
@@ -238,19 +241,19 @@ mod tests {
 
     #[test]
     fn a_module_outside_the_layers_is_found() {
-        assert_eq!(errors("crates/sys/src/new.rs", ""), 1);
+        assert_eq!(errors("crates/shared/sys/src/new.rs", ""), 1);
     }
 
     #[test]
     fn methods_of_a_thread_stay_in_the_lower_layers() {
-        assert_eq!(errors("crates/rt/src/environment/a.rs", "impl Thread {}"), 1);
-        assert_eq!(errors("crates/rt/src/state/a.rs", "impl Thread {}"), 0);
+        assert_eq!(errors("crates/program/rt/src/environment/a.rs", "impl Thread {}"), 1);
+        assert_eq!(errors("crates/program/rt/src/state/a.rs", "impl Thread {}"), 0);
     }
 
     #[test]
     fn a_front_names_its_observers_in_one_file() {
-        assert_eq!(errors("fronts/preload/src/spin.rs", "use relive_rt_races::A;"), 1);
-        assert_eq!(errors("fronts/preload/src/spin.rs", "use relive_rt_mpi::A;"), 1);
-        assert_eq!(errors("fronts/preload/src/observers.rs", "use relive_rt_races::A;"), 0);
+        assert_eq!(errors("crates/program/fronts/preload/src/spin.rs", "use relive_rt_races::A;"), 1);
+        assert_eq!(errors("crates/program/fronts/preload/src/spin.rs", "use relive_rt_mpi::A;"), 1);
+        assert_eq!(errors("crates/program/fronts/preload/src/observers.rs", "use relive_rt_races::A;"), 0);
     }
 }

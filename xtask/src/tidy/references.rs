@@ -41,10 +41,10 @@ mod tests {
     fn a_source_path_must_name_a_file() {
         let errors = |name: &str, text: &str| {
             let mut findings = Findings::default();
-            check_source_paths(name, text, &["crates/rt/src/gate.rs".to_owned()], &mut findings);
+            check_source_paths(name, text, &["crates/program/rt/src/gate.rs".to_owned()], &mut findings);
             findings.errors.len()
         };
-        assert_eq!(errors("a.md", "`crates/rt/src/gate.rs`, `gate.rs` and `src/*.rs`"), 0);
+        assert_eq!(errors("a.md", "`crates/program/rt/src/gate.rs`, `gate.rs` and `src/*.rs`"), 0);
         assert_eq!(errors("a.md", "`rt/gate.rs` and `ate.rs`"), 2);
         assert_eq!(errors("a.rs", "/// See `gone.rs`."), 1);
     }

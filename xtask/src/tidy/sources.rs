@@ -22,27 +22,27 @@ const FORBIDDEN: &[(&str, &str, &str)] = &[
 
 /// Crate roots that must forbid unsafe code.
 const FORBID_UNSAFE: &[&str] = &[
-    "crates/order/src/lib.rs",
-    "crates/strategy/src/lib.rs",
-    "crates/trace/src/lib.rs",
-    "crates/symbols/src/lib.rs",
-    "crates/calls/src/lib.rs",
-    "crates/mpi/src/lib.rs",
+    "crates/shared/order/src/lib.rs",
+    "crates/program/strategy/src/lib.rs",
+    "crates/shared/trace/src/lib.rs",
+    "crates/launcher/libc-table/src/lib.rs",
+    "crates/shared/syscall-table/src/lib.rs",
+    "crates/shared/mpi-table/src/lib.rs",
     "crates/tape/src/lib.rs",
-    "crates/store/src/lib.rs",
-    "crates/binaries/src/lib.rs",
-    "crates/session/src/lib.rs",
-    "crates/checkpoints/src/lib.rs",
-    "crates/analyses/src/lib.rs",
-    "crates/hunt/src/lib.rs",
-    "crates/languages/src/lib.rs",
-    "crates/gdb/src/lib.rs",
-    "crates/library-session/src/lib.rs",
+    "crates/launcher/store/src/lib.rs",
+    "crates/launcher/binaries/src/lib.rs",
+    "crates/launcher/session/src/lib.rs",
+    "crates/launcher/checkpoints/src/lib.rs",
+    "crates/launcher/analyses/src/lib.rs",
+    "crates/launcher/hunt/src/lib.rs",
+    "crates/launcher/languages/src/lib.rs",
+    "crates/launcher/gdb/src/lib.rs",
+    "crates/launcher/library-session/src/lib.rs",
     "crates/cli/src/main.rs",
     "xtask/src/main.rs",
 ];
 /// Crate roots that deny unsafe code, so that a single file can allow it for system calls that no safe crate offers.
-const DENY_UNSAFE: &[&str] = &["crates/host/src/lib.rs", "crates/service/src/lib.rs"];
+const DENY_UNSAFE: &[&str] = &["crates/launcher/processes/src/lib.rs", "crates/launcher/control-block/src/lib.rs"];
 
 /// The libraries for users' programs. `cargo xtask test --full` runs the examples in their documentation, and no others.
 const WITH_DOCTESTS: &[&str] = &["crates/sync/src/", "crates/rpc/src/"];
@@ -144,8 +144,8 @@ mod tests {
         assert_eq!(errors("a/b.rs", "fn f() {}\n").len(), 1);
         assert_eq!(errors("a/mod.rs", "//! x\n").len(), 1);
         assert_eq!(errors("crates/core/lib.rs", "//! x\n").len(), 1);
-        assert_eq!(errors("crates/order/src/lib.rs", "//! x\n").len(), 1);
-        assert_eq!(errors("crates/host/src/lib.rs", "//! x\n").len(), 1);
+        assert_eq!(errors("crates/shared/order/src/lib.rs", "//! x\n").len(), 1);
+        assert_eq!(errors("crates/launcher/processes/src/lib.rs", "//! x\n").len(), 1);
         assert_eq!(errors("a/b.rs", &format!("//! x\n{}", "\n".repeat(600))).len(), 1);
         for (head, tail, _) in FORBIDDEN {
             assert_eq!(errors("a/b.rs", &format!("//! x\n{head}{tail}\n")).len(), 1, "{head}{tail}");

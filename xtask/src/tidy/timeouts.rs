@@ -13,7 +13,7 @@ const INTEGERS: [&str; 4] = ["u32", "u64", "i64", "usize"];
 const CALLS: [&str; 7] =
     ["from_secs(", "from_millis(", "from_micros(", "from_mins(", "Deadline::after(", "pause(", "Some("];
 /// These crates cannot wait, or are no part of the product.
-const EXEMPT: [&str; 3] = ["crates/strategy/", "crates/timeline/", "crates/testing"];
+const EXEMPT: [&str; 3] = ["crates/program/strategy/", "crates/launcher/timeline/", "crates/dev/testing"];
 
 /// The rows of the page.
 pub(super) struct Page<'a>(Vec<Row<'a>>);
@@ -57,7 +57,8 @@ impl<'a> Page<'a> {
 
     /// Checks the Rust file `name` with the content `text`.
     pub(super) fn check(&self, name: &str, text: &str, findings: &mut Findings) {
-        let is_product = (name.starts_with("crates/") || name.starts_with("fronts/")) && name.contains("/src/");
+        let is_product =
+            (name.starts_with("crates/") || name.starts_with("crates/program/fronts/")) && name.contains("/src/");
         if !is_product || name.contains("/tests") || EXEMPT.iter().any(|exempt| name.starts_with(exempt)) {
             return;
         }

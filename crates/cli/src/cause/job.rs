@@ -8,7 +8,7 @@ use crate::timeline::ranks::Ranks;
 use anyhow::{Context, Result, bail};
 use indicatif::ProgressBar;
 use relive_analyses::why::{Action, Chain, End, Explanation, Question, Received, Sent, WhyError, follow_sent};
-use relive_host::launch::supervise::Outcome;
+use relive_processes::launch::supervise::Outcome;
 use relive_session::mpi::JobTrace;
 use relive_store::failure::describe_process;
 use relive_timeline::messages::{Buffers, Messages, Origin, Source};

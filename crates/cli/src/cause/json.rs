@@ -2,8 +2,8 @@
 
 use super::{Cause, Finding};
 use relive_analyses::why::{Chain, Failure, Link, Site};
-use relive_host::launch::signals;
-use relive_host::launch::supervise::Outcome;
+use relive_processes::launch::signals;
+use relive_processes::launch::supervise::Outcome;
 use relive_timeline::frame_json;
 use serde_json::{Value, json};
 
@@ -39,7 +39,7 @@ impl Cause {
                     all["failure"] = failure(explanation.failure, &explanation.site);
                 }
                 if let Some(exception) = &explanation.exception {
-                    let place = relive_findings::frames::user_frame(&exception.stack).map(frame_json);
+                    let place = relive_debuginfo::frames::user_frame(&exception.stack).map(frame_json);
                     let stack: Value = exception.stack.iter().map(frame_json).collect();
                     all["exception"] = json!({ "text": exception.text, "place": place, "stack": stack });
                 }

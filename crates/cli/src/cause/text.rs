@@ -3,11 +3,11 @@
 use super::{Cause, Finding};
 use crate::output;
 use relive_analyses::why::{Action, Chain, End, Explanation, Failure, Link, Site};
-use relive_findings::frames;
-use relive_host::launch::signals;
-use relive_host::launch::supervise::Outcome;
+use relive_debuginfo::frames;
 use relive_languages::Language;
 use relive_languages::exceptions::Exception;
+use relive_processes::launch::signals;
+use relive_processes::launch::supervise::Outcome;
 use relive_timeline::printable;
 use std::ffi::OsString;
 

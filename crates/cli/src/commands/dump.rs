@@ -345,7 +345,7 @@ fn record_fields(record: &Record) -> Fields {
         Record::Atomics { count } => vec![("count", count.into())],
         Record::Tally { family, count } => vec![("family", family.name().into()), ("count", count.into())],
         Record::Call { number, result, bytes, .. } => {
-            let known = relive_calls::find(number.into()).map(|call| call.name).or_else(|| name_of(number));
+            let known = relive_syscall_table::find(number.into()).map(|call| call.name).or_else(|| name_of(number));
             let name = known.map_or_else(|| number.to_string(), str::to_owned);
             vec![("name", name.into()), ("result", result.into()), ("bytes", bytes.into())]
         }

@@ -54,7 +54,7 @@ pub(super) fn run(options: &LocksArgs) -> Result<u8> {
         Format::Text => output::print(|out| out.write_all(report.text().as_bytes()))?,
         Format::Json => output::json(&report)?,
         Format::Sarif => {
-            let root = relive_findings::sarif::source_root(report.source_files());
+            let root = relive_race_reports::sarif::source_root(report.source_files());
             output::print(|out| writeln!(out, "{}", report.sarif(root.as_deref())))?;
         }
     }

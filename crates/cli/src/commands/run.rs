@@ -4,8 +4,8 @@ use crate::embedded;
 use crate::exit::{ExitWith, NOT_EXECUTABLE, with_exit_code};
 use anyhow::{Result, bail};
 use clap::Args;
-use relive_host::launch::run_dbi::become_translated;
-use relive_host::program::Program;
+use relive_processes::launch::run_dbi::become_translated;
+use relive_processes::program::Program;
 use std::ffi::OsString;
 
 /// Arguments of `relive run`.

@@ -7,7 +7,7 @@ use crate::open::{self, Needs};
 use crate::output;
 use anyhow::Result;
 use clap::Args;
-use relive_host::launch::supervise::Outcome;
+use relive_processes::launch::supervise::Outcome;
 use relive_session::replay::Allow;
 use std::path::PathBuf;
 

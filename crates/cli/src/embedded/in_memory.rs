@@ -4,8 +4,8 @@
 //! to these files by path and stores its caches in the same folder.
 
 use super::Embedded;
-use relive_host::launch::loading::executable_in_memory;
-use relive_host::private_folder;
+use relive_processes::launch::loading::executable_in_memory;
+use relive_processes::private_folder;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;

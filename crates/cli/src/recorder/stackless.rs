@@ -4,7 +4,7 @@
 //! before the runtime sees anything, just as for a stack overflow.
 
 use crate::message;
-use relive_host::launch::supervise::Outcome;
+use relive_processes::launch::supervise::Outcome;
 use relive_session::record::Recorded;
 use relive_store::data_file::Series;
 use relive_trace::bytes::read_fatal_signal;

@@ -257,7 +257,7 @@ fn gdb_stops_where_the_recording_of_a_killed_process_ends() {
 #[test]
 fn a_format_that_was_never_released_is_refused_by_its_number() {
     let sandbox = Sandbox::new();
-    let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/../trace/tests/golden");
+    let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/../shared/trace/tests/golden");
     for (trace, format) in [("v14", 13), ("v16", 15), ("job16", 15), ("library16", 15)] {
         let edit = format!("find {trace} -name '*.json' | xargs sed -i 's/\"format\": [0-9]*/\"format\": {format}/'");
         assert_eq!(sandbox.shell(&format!("cp -r '{golden}/{trace}' . && {edit}")).status, Some(0));

@@ -2,7 +2,7 @@
 //! says it defines.
 
 use object::{Object, ObjectSymbol};
-use relive_symbols::{TABLE, Treatment, find};
+use relive_libc_table::{TABLE, Treatment, find};
 use std::collections::BTreeSet;
 use std::fs;
 

@@ -2,7 +2,7 @@
 //!
 //! The guests are checked call by call: each prints every byte that the kernel may have written.
 
-use relive_calls::{FIRST_NUMBERS, LATER_NUMBERS, find};
+use relive_syscall_table::{FIRST_NUMBERS, LATER_NUMBERS, find};
 use relive_testing::replay_check::{check, guest_with};
 use std::collections::BTreeSet;
 use std::path::Path;

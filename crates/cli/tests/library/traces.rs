@@ -71,7 +71,7 @@ fn a_damaged_trace_is_refused() {
 #[test]
 fn the_golden_trace_replays() {
     let site = with_c("");
-    let golden = format!("{REPOSITORY}/crates/trace/tests/golden/library16");
+    let golden = format!("{REPOSITORY}/crates/shared/trace/tests/golden/library16");
     let read = |extension| std::fs::read_to_string(format!("{golden}.{extension}")).unwrap();
     site.run(&format!("cp -r '{golden}' T && cp '{golden}.sh' run.sh")).expect_code(0);
     assert_eq!(site.run("relive dump T").expect_code(0).text(), read("txt"));

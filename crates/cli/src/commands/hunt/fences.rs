@@ -4,7 +4,7 @@ use crate::cause::json::link;
 use crate::{embedded, message};
 use anyhow::Result;
 use relive_analyses::why::{Link, Reordering, reordering};
-use relive_findings::frames;
+use relive_debuginfo::frames;
 use relive_hunt::Pair;
 use relive_session::replay::{Allow, Replayer};
 use relive_timeline::printable;

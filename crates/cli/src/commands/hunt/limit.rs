@@ -1,8 +1,8 @@
 //! Keeps the replays behind a hunt's report within `--time`, and starts none after Ctrl-C.
 
 use anyhow::{Result, bail};
-use relive_host::launch::signals::{BlockedSignals, is_asked_to_end};
-use relive_host::procfs;
+use relive_processes::launch::signals::{BlockedSignals, is_asked_to_end};
+use relive_processes::procfs;
 use rustix::process::Signal;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};

@@ -6,8 +6,8 @@ use crate::recorder::args::{Level, RecordArgs};
 use crate::recorder::{create_named, record_into, report_choice};
 use crate::{describe, message, output};
 use anyhow::{Context, Result, anyhow, bail};
-use relive_host::launch::supervise::Outcome;
-use relive_host::program::Program;
+use relive_processes::launch::supervise::Outcome;
+use relive_processes::program::Program;
 use relive_session::mpi::{
     JobError, JobTrace, Launcher, Linked, Member, Output, create_rank_folder, find_program, linked,
 };

@@ -3,7 +3,7 @@
 use crate::flags::{OtherData, size};
 use crate::mpi::replay::JobReplayOptions;
 use clap::Args;
-use relive_host::launch::gdb::Debugger;
+use relive_processes::launch::gdb::Debugger;
 use relive_session::replay::Allow;
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -83,7 +83,7 @@ fn a_lacking_feature_matters_only_if_the_trace_has_code_for_it() {
     };
     assert_eq!(relive(&["replay"], &record(&[])).expect_code(0).text(), V2);
     let trace = record(&["-DTBM"]);
-    let (here, pack) = (relive_host::binary_id::host().processor, trace.with_extension("relive"));
+    let (here, pack) = (relive_processes::binary_id::host().processor, trace.with_extension("relive"));
     let refusal = format!(
         ": this processor ({here}) lacks tbm, which the recording processor (Other) had; replay on a processor with \
          those features, or try --allow-processor\n"

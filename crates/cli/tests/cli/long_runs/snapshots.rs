@@ -1,7 +1,7 @@
 //! Tests `relive trim`, and the commands that read a trace with snapshots.
 
 use super::{built, expect, expect_end, gdb, start, stop};
-use relive_host::procfs;
+use relive_processes::procfs;
 use relive_store::ring::Ring;
 use relive_testing::site::{LIMIT, Site};
 use relive_testing::timed::TOOL_FAILED;

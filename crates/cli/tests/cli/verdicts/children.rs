@@ -70,7 +70,7 @@ fn a_signal_ends_the_wait() {
     let mut recorder = start_waiting(&sandbox, "late");
     let input = recorder.stdin.take();
     // The recorder would pass the signal on to a first process that has not exited yet.
-    while !relive_host::procfs::descendants(recorder.id(), &[]).is_empty() {
+    while !relive_processes::procfs::descendants(recorder.id(), &[]).is_empty() {
         std::thread::sleep(std::time::Duration::from_millis(2));
     }
     timed::signal("TERM", recorder.id());

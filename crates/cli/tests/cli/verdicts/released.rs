@@ -6,7 +6,7 @@ use relive_testing::sandbox::Sandbox;
 use relive_trace::manifest::{Manifest, Text};
 use std::fs;
 
-const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../trace/tests/golden/order14");
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../shared/trace/tests/golden/order14");
 
 #[test(full)]
 fn a_trace_of_format_14_replays_to_its_crash_or_diverges() {

@@ -1,0 +1,55 @@
+//! Determines whether a recording broke off before its program ended, and how much of the run it covers.
+//!
+//! A race analysis of such a recording says nothing about the rest of the run, so its verdict is never "no data races".
+
+use relive_race_reports::raw::{BrokenOff, RawReport, RawUnobserved};
+use relive_trace::layout::{CUT_OFF_SINCE, stop};
+use relive_trace::manifest::State;
+use relive_trace::recording::{End, Recording};
+
+/// `None` if the recording is complete, or if `--duration` or `--max-size` ended it.
+pub fn broken_off(recording: &Recording) -> Option<BrokenOff> {
+    let stops = recording.processes().filter_map(|process| match process.end {
+        // Such a cut lies after the end of the first process.
+        End::Stopped { reason: stop::CLOSED, .. } if recording.manifest.format >= CUT_OFF_SINCE => None,
+        End::Stopped { reason, clock } => Some((clock, reason)),
+        _ => None,
+    });
+    // The earliest stop cuts the whole recording.
+    let first = stops.min_by_key(|&(clock, reason)| (clock, reason != stop::LIMIT));
+    let manifest = &recording.manifest;
+    // An older trace does not distinguish a lost process from one that was killed at its start.
+    let has_empty_file = || manifest.files.iter().any(|file| recording.process(file.process).is_none());
+    let lacks_process = manifest.lost_processes > 0 || manifest.format < CUT_OFF_SINCE && has_empty_file();
+    let why = match first.map(|(_, reason)| reason) {
+        Some(stop::LIMIT) => return None,
+        Some(stop::NO_SPACE) => "the disk was full",
+        Some(stop::NO_LAUNCHER) => "the recorder was killed",
+        Some(stop::INTERNAL_ERROR) => "relive had an internal error",
+        Some(stop::CLOSED) => "a process went on after the first one had ended",
+        Some(reason) => stop::resource_limit(reason).unwrap_or("the program did something that can't be recorded"),
+        None if manifest.state == State::Unfinished => "the recorder did not finish the trace",
+        None if lacks_process => "a process could not begin its trace",
+        None => return None,
+    };
+    Some(BrokenOff {
+        why: why.to_owned(),
+        events: recording.events(),
+        threads: recording.threads().count() as u64,
+        processes: recording.processes().count() as u64,
+    })
+}
+
+/// Adds what the passes have not seen, each once. The analysis is then incomplete.
+pub(super) fn add_gaps(found: &mut RawReport, gaps: impl Iterator<Item = RawUnobserved>) {
+    // The threads of a replay that has diverged cannot finish, and the report says so.
+    if found.diverged.is_some() {
+        return;
+    }
+    for gap in gaps {
+        found.complete = false;
+        if found.unobserved.iter().all(|known| known.what != gap.what) {
+            found.unobserved.push(gap);
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! The mappings and modules of the replayed process at one moment.
+
+use iced_x86::Register;
+use object::{Object, ObjectSymbol, ReadCache};
+use relive_checkpoints::inspector::Step;
+use relive_checkpoints::operands::Slot;
+use relive_debuginfo::locate::Unwinder;
+use relive_debuginfo::names::base_name;
+use relive_debuginfo::stacks::RawModule;
+use relive_languages::Language;
+use relive_processes::maps::Mapping;
+use relive_session::replay::Replayer;
+use relive_trace::control::debugger::history::{HEAP_FUNCTIONS, HeapFunction};
+use relive_trace::layout::GLIBC_HEAP_SINCE;
+use std::fs::File;
+use std::ops::Range;
+
+pub(super) struct Layout {
+    mappings: Vec<Mapping>,
+    /// The mappings of code from files.
+    pub(super) code: Vec<RawModule>,
+    pub(super) unwinder: Unwinder,
+    language: Option<Language>,
+    /// The addresses of [`HEAP_FUNCTIONS`], if the process uses glibc's heap.
+    pub(super) heap_functions: Option<[u64; HEAP_FUNCTIONS.len()]>,
+}
+
+impl Layout {
+    pub(super) fn new(replayer: &Replayer, mappings: Vec<Mapping>) -> Self {
+        let code = crate::logical::code_of(replayer, &mappings);
+        let language = Language::of_modules(&code).map(|(language, _)| language);
+        let mut layout = Self { mappings, language, unwinder: Unwinder::new(code.clone()), code, heap_functions: None };
+        let manifest = &replayer.recording().manifest;
+        if manifest.format >= GLIBC_HEAP_SINCE && manifest.mpi.is_none() {
+            layout.heap_functions = layout.find_heap_functions();
+        }
+        layout
+    }
+
+    pub(super) fn language(&self) -> Option<Language> {
+        self.language
+    }
+
+    pub(super) fn is_go(&self) -> bool {
+        self.language == Some(Language::Go)
+    }
+
+    /// Whether one logical thread has made both steps. Go's code has its goroutine in r14.
+    pub(super) fn is_same_thread(&self, one: &Step, other: &Step) -> bool {
+        if self.is_go() { one.get(Register::R14) == other.get(Register::R14) } else { one.thread == other.thread }
+    }
+
+    fn find_heap_functions(&self) -> Option<[u64; HEAP_FUNCTIONS.len()]> {
+        let libc = self.code.iter().find(|module| base_name(module.path()).starts_with("libc.so"))?;
+        let all = self.functions(libc.start, |name| HEAP_FUNCTIONS.iter().any(|known| known.1 == name));
+        let address = |wanted| all.iter().find(|(name, _)| name == wanted).map(|&(_, address)| address);
+        HEAP_FUNCTIONS.iter().map(|known| address(known.1)).collect::<Option<Vec<_>>>()?.try_into().ok()
+    }
+
+    /// The mangled names and the addresses of the wanted symbols in the module around `address`.
+    pub(super) fn functions(&self, address: u64, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, u64)> {
+        let read = || {
+            let module = self.unwinder.module(address)?;
+            let contents = ReadCache::new(File::open(&module.file).ok()?);
+            let file = object::File::parse(&contents).ok()?;
+            let defined = file.symbols().chain(file.dynamic_symbols()).filter(ObjectSymbol::is_definition);
+            let named = defined.filter_map(|it| Some((it.name().ok()?, it.address().wrapping_add(module.bias))));
+            Some(named.filter(|(name, _)| is_wanted(name)).map(|(name, at)| (name.to_owned(), at)).collect())
+        };
+        read().unwrap_or_default()
+    }
+
+    /// The code of the function around `address`, by its call frame information.
+    pub(super) fn function(&self, address: u64) -> Option<Range<u64>> {
+        self.unwinder.functions(address).into_iter().find(|range| range.contains(&address))
+    }
+
+    /// The function of the allocator that begins at `address`, perhaps after an `endbr64`.
+    pub(super) fn heap_function(&self, address: u64) -> Option<HeapFunction> {
+        let index = self.heap_functions?.iter().position(|&start| address == start || address == start + 4)?;
+        Some(HEAP_FUNCTIONS[index].0)
+    }
+
+    /// The new block, if `call` enters the allocator and that returns the address `result`.
+    pub(super) fn allocated_block(&self, call: &Step, result: u64) -> Option<Slot> {
+        let size = match self.heap_function(call.at.ip)? {
+            HeapFunction::Malloc => call.get(Register::RDI),
+            HeapFunction::Calloc => call.get(Register::RDI).saturating_mul(call.get(Register::RSI)),
+            HeapFunction::Realloc | HeapFunction::Aligned => call.get(Register::RSI),
+            HeapFunction::Free | HeapFunction::PosixMemalign => return None,
+        };
+        (result != 0).then(|| Slot::memory(result, size))
+    }
+
+    pub(super) fn mapping(&self, address: u64) -> Option<&Mapping> {
+        let index = self.mappings.partition_point(|mapping| mapping.range.end <= address);
+        self.mappings.get(index).filter(|mapping| mapping.range.contains(&address))
+    }
+
+    pub(super) fn is_readable(&self, address: u64) -> bool {
+        self.mapping(address).is_some_and(Mapping::is_readable)
+    }
+
+    /// The first address of `slot` at which a read or a write faults.
+    pub(super) fn first_fault(&self, slot: Slot, writes: bool) -> Option<u64> {
+        let mut address = slot.start;
+        loop {
+            match self.mapping(address).filter(|it| if writes { it.is_writable() } else { it.is_readable() }) {
+                Some(mapping) if mapping.range.end >= slot.range().end => return None,
+                Some(mapping) => address = mapping.range.end,
+                None => return Some(address),
+            }
+        }
+    }
+
+    /// Whether `address` is in a read-only part of a module.
+    pub(super) fn is_constant(&self, address: u64) -> bool {
+        self.unwinder.module(address).is_some() && self.mapping(address).is_some_and(|it| !it.is_writable())
+    }
+
+    /// Whether `address` is in a live frame of the thread of `step`.
+    pub(super) fn is_on_stack(&self, step: &Step, address: u64) -> bool {
+        const RED_ZONE: u64 = 128;
+        /// Assumed for a stack that has been unmapped since.
+        const STACK_BYTES: u64 = 1 << 20;
+        /// The stack of a goroutine lies in the heap, so only its innermost frame and the arguments above that count.
+        const GO_ARGUMENT_BYTES: u64 = 256;
+        let top = step.get(Register::RSP);
+        if self.is_go() {
+            let frame = step.get(Register::RBP).clamp(top, top.saturating_add(STACK_BYTES));
+            return (top..frame.saturating_add(GO_ARGUMENT_BYTES)).contains(&address);
+        }
+        let end = self.mapping(top).map_or(top.saturating_add(STACK_BYTES), |mapping| mapping.range.end);
+        // A thread's stack ends below its thread pointer, and may have merged with the next mapping.
+        let end = if step.fs_base > top { end.min(step.fs_base) } else { end };
+        (top.saturating_sub(RED_ZONE)..end).contains(&address)
+    }
+
+    pub(super) fn may_be_heap(&self, step: &Step, address: u64) -> bool {
+        self.heap_functions.is_some() && !self.is_on_stack(step, address) && self.unwinder.module(address).is_none()
+    }
+}

@@ -1,0 +1,231 @@
+//! Visits the moments of a chain in their order, and gives each link its stack, locks, variable and value.
+
+use super::follow::{RawChain, RawLink};
+use super::layout::Layout;
+use super::past::{Past, word};
+use super::report::{Action, Chain, Link, Site};
+use crate::logical::Reader;
+use relive_checkpoints::EngineError;
+use relive_checkpoints::inspector::Step;
+use relive_checkpoints::position;
+use relive_debuginfo::frames;
+use relive_debuginfo::names::{Frame, Scalar, ScalarKind, Symbols};
+use relive_debuginfo::stacks::RawStack;
+use relive_race_reports::Options;
+use relive_race_reports::classify::Classifier;
+use relive_trace::control::debugger::Moment;
+use relive_trace::recording::Recording;
+
+pub(super) struct Namer<'a> {
+    recording: &'a Recording,
+    classifier: Classifier<'a>,
+    reader: Option<Reader<'a>>,
+}
+
+/// A link with what its moment shows.
+struct Visited {
+    link: Link,
+    scalar: Option<Scalar>,
+    /// The bytes that it reads.
+    contents: Vec<u8>,
+}
+
+/// The index of the innermost frame of the user's code. A stub of the linker has no line, and `_start` is not the user's.
+fn users_index(stack: &[Frame]) -> Option<usize> {
+    let is_own = |frame: &Frame| !frames::is_system(frame) && frame.function.as_deref() != Some("_start");
+    stack.iter().position(|frame| is_own(frame) && frame.line.is_some()).or_else(|| stack.iter().position(is_own))
+}
+
+impl<'a> Namer<'a> {
+    pub(super) fn new(
+        recording: &'a Recording,
+        layout: &Layout,
+        options: &'a Options,
+        reader: Option<Reader<'a>>,
+    ) -> Self {
+        Self { recording, classifier: Classifier::new(&layout.code, options), reader }
+    }
+
+    pub(super) fn symbols(&self) -> &Symbols {
+        &self.classifier.symbols
+    }
+
+    /// The frames of `stack`, and for each the index of its address.
+    fn frames(&self, stack: &RawStack) -> (Vec<Frame>, Vec<usize>) {
+        let of_address = |(index, &address): (usize, &u64)| {
+            let frames = self.symbols().positions(address - u64::from(!stack.exact.contains(&index)));
+            frames.into_iter().map(move |frame| (frame, index))
+        };
+        stack.addresses.iter().enumerate().flat_map(of_address).unzip()
+    }
+
+    /// The index in `stack` of the innermost address in the user's code.
+    pub(super) fn users_frame(&self, stack: &RawStack) -> Option<usize> {
+        let (frames, indices) = self.frames(stack);
+        users_index(&frames).map(|index| indices[index])
+    }
+
+    pub(super) fn site(&self, past: &mut Past<'_>, at: Moment) -> Result<Site, EngineError> {
+        let (step, stack) = past.stack_at(at)?;
+        self.present_site(past, &step, &stack)
+    }
+
+    fn present_site(&self, past: &mut Past<'_>, step: &Step, raw: &RawStack) -> Result<Site, EngineError> {
+        let thread = self.recording.name(step.thread);
+        let (logical_thread, stack) = match &self.reader {
+            Some(reader) if reader.has_own_frames() => {
+                reader.running(&mut past.inspector).map(|it| (it.name, it.stack))?
+            }
+            _ => (format!("thread {thread}"), self.frames(raw).0),
+        };
+        let place = stack.get(users_index(&stack).unwrap_or(0)).cloned().unwrap_or_default();
+        let has_unit = place.module.is_some() && !past.layout.is_go();
+        let lock_name = |address: u64| match self.variable(raw, address) {
+            Some((name, _)) => frames::without_private_members(&name),
+            None => format!("{address:#x}"),
+        };
+        Ok(Site {
+            rank: self.recording.manifest.mpi.as_ref().map(|it| it.rank),
+            thread,
+            logical_thread,
+            position: position::format(step.at),
+            source: if has_unit { self.classifier.source_line(&place) } else { frames::source_line(&place) },
+            locks: past.inspector.locks(step.thread)?.iter().map(|claim| lock_name(claim.object)).collect(),
+            stack,
+            place,
+        })
+    }
+
+    fn variable(&self, stack: &RawStack, address: u64) -> Option<(String, Option<Scalar>)> {
+        if let Some(global) = self.symbols().global(address) {
+            let unnamed = Frame { module: Some(global.module), offset: global.offset, ..Frame::default() };
+            return Some((global.name.unwrap_or_else(|| frames::module_offset(&unnamed)), global.scalar));
+        }
+        self.symbols().local(stack, address).map(|local| (local.name, local.scalar))
+    }
+
+    /// The type and member that the instruction of `step` accesses at `address`.
+    fn member(&self, step: &Step, address: u64) -> Option<(String, Option<Scalar>)> {
+        let access = step.accesses().into_iter().find(|access| access.slot.range().contains(&address))?;
+        let typed = self.symbols().by_type(step.at.ip, access.slot.size, address - access.slot.start)?;
+        Some((typed.member?, typed.scalar))
+    }
+
+    fn visit(&self, past: &mut Past<'_>, raw: &RawLink) -> Result<Visited, EngineError> {
+        let RawLink { action, slot, is_local, .. } = *raw;
+        let (step, stack) = past.stack_at(raw.at)?;
+        let site = self.present_site(past, &step, &stack)?;
+        // Go's runtime moves a stack when that grows.
+        let is_local =
+            is_local || site.stack.iter().any(|frame| frame.function.as_deref() == Some("runtime.copystack"));
+        let mut named = None;
+        let mut contents = Vec::new();
+        if slot.is_memory() && !matches!(action, Action::Allocated | Action::Freed) {
+            named = self.variable(&stack, slot.start);
+            if named.is_none() && !is_local && !site.stack.first().is_some_and(frames::is_system_module) {
+                named = self.member(&step, slot.start);
+            }
+            contents = past.inspector.read(slot.start, slot.size as usize)?;
+        }
+        let (variable, scalar) = named.unzip();
+        let scalar = scalar.flatten().filter(|scalar| scalar.offset == 0 && scalar.size == slot.size);
+        let address = slot.is_memory().then_some(slot.start);
+        Ok(Visited {
+            link: Link {
+                action,
+                site,
+                address,
+                size: slot.size,
+                variable,
+                mpi_function: None,
+                value: None,
+                is_part: false,
+                is_local,
+            },
+            scalar,
+            contents,
+        })
+    }
+
+    /// Describes `raw`. `asked` is the user's name for the value at its start, and that value's type. With an
+    /// empty name the type is only a fallback.
+    pub(super) fn chain(
+        &self,
+        past: &mut Past<'_>,
+        raw: &RawChain,
+        asked: Option<(&str, Option<Scalar>)>,
+    ) -> Result<Chain, EngineError> {
+        let mut visited = raw.links.iter().rev().map(|link| self.visit(past, link)).collect::<Result<Vec<_>, _>>()?;
+        visited.reverse();
+        if let Some((first, (name, scalar))) = visited.first_mut().zip(asked) {
+            if name.is_empty() {
+                first.scalar = first.scalar.take().or(scalar);
+            } else {
+                first.link.variable = Some(name.to_owned());
+                first.scalar = scalar;
+            }
+        }
+        // The release of a block may lie between a store and its read.
+        let mut accesses: Vec<&mut Visited> = visited.iter_mut().filter(|it| it.link.action != Action::Freed).collect();
+        for index in 1..accesses.len() {
+            if let [read, store] = &mut accesses[index - 1..=index]
+                && matches!(store.link.action, Action::Stored | Action::Received)
+            {
+                share(read, store);
+            }
+        }
+        let received = match raw.links.last().zip(visited.last()) {
+            Some((&RawLink { at, slot, after: Some(after), .. }, last)) if past.inspector.is_of_rank() => {
+                Some(super::Received {
+                    thread: past.inspector.go_to(at)?.thread,
+                    steps: [past.inspector.mpi_steps_at(at)?, past.inspector.mpi_steps_at(after)?],
+                    address: slot.start,
+                    contents: last.contents.clone(),
+                    scalar: last.scalar.clone(),
+                    is_pointer: raw.is_pointer,
+                })
+            }
+            _ => None,
+        };
+        let mut links = Vec::new();
+        for (Visited { link, scalar, contents }, raw_link) in visited.into_iter().zip(&raw.links) {
+            let value = raw_link.value.or(word(&contents));
+            let value = value.map(|bits| self.text(bits, scalar.as_ref(), link.size, raw.is_pointer));
+            links.push(Link { value, ..link });
+        }
+        let is_dropped = raw.end == super::End::Initial && past.inspector.first_snapshot().is_some();
+        Ok(Chain { links, received, end: if is_dropped { super::End::Dropped } else { raw.end } })
+    }
+
+    fn text(&self, bits: u64, scalar: Option<&Scalar>, size: u64, is_pointer: bool) -> String {
+        /// A word without a type is shown as a number if it is smaller than this.
+        const NUMBER_MAX: u64 = 1 << 32;
+        let is_address = match scalar {
+            Some(scalar) => scalar.kind == ScalarKind::Pointer,
+            None => size == 8 && (is_pointer && bits == 0 || bits.cast_signed().unsigned_abs() >= NUMBER_MAX),
+        };
+        if !is_address {
+            return scalar.unwrap_or(&Scalar { kind: ScalarKind::Signed, size, offset: 0 }).text(bits);
+        }
+        match self.symbols().global(bits).and_then(|global| global.whole().map(str::to_owned)) {
+            Some(name) => format!("{bits:#x} <{name}>"),
+            None if bits == 0 => "NULL".to_owned(),
+            None => format!("{bits:#x}"),
+        }
+    }
+}
+
+/// Gives a store the bytes that the later read has seen, and each of them the name that only the other one has.
+fn share(read: &mut Visited, store: &mut Visited) {
+    let offset = store.link.address.zip(read.link.address).and_then(|(part, whole)| part.checked_sub(whole));
+    let part = offset.and_then(|offset| read.contents.get(offset as usize..)?.get(..store.link.size as usize));
+    store.contents = part.unwrap_or_default().to_vec();
+    store.link.is_part = store.link.size < read.link.size && store.link.action == Action::Stored;
+    if read.link.size == store.link.size {
+        let (from, to) = if read.link.variable.is_some() { (read, store) } else { (store, read) };
+        if to.link.variable.is_none() {
+            to.link.variable.clone_from(&from.link.variable);
+            to.scalar.clone_from(&from.scalar);
+        }
+    }
+}

@@ -1,0 +1,380 @@
+//! Answers three questions about the past of the replayed process: which step came before this one, which one last wrote
+//! a register, and what last happened to some memory.
+
+use super::buffered;
+use super::layout::Layout;
+use iced_x86::{Decoder, DecoderOptions, Instruction, InstructionInfoFactory, Mnemonic, Register};
+use relive_checkpoints::EngineError;
+use relive_checkpoints::inspector::{Hit, Inspector, Sought, Step};
+use relive_checkpoints::operands::{Slot, writes};
+use relive_debuginfo::stacks::{RawStack, StackSnapshot};
+use relive_trace::control::debugger::history::HEAP_WATCH;
+use relive_trace::control::debugger::{BREAKPOINTS_MAX, Moment, Reason};
+use std::ops::Range;
+
+/// The ticks of a first log of steps, and of one that continues the last.
+const FIRST_TICKS: u64 = 64;
+const FURTHER_TICKS: u64 = 512;
+/// The search for a register's writer looks at this many steps, and then only at the instructions that could be it.
+const STEPS_MAX: usize = 3000;
+/// It gives up after this many of those.
+const LEAPS_MAX: usize = 32;
+/// How much of a stack is unwound.
+const STACK_BYTES: usize = 256 << 10;
+
+/// A call of the allocator.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HeapCall {
+    pub(super) at: Moment,
+    /// The block. Its size is 0 if the call has freed it.
+    pub(super) block: Slot,
+    /// Its address before a `realloc`, or 0.
+    pub(super) moved_from: u64,
+}
+
+impl HeapCall {
+    pub(super) fn frees(&self) -> bool {
+        self.block.size == 0
+    }
+}
+
+/// What has given a register or memory its value.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Writer {
+    /// This instruction has written this part of it.
+    Instruction(Step, Slot),
+    /// Code without steps, which this instruction has called.
+    Outside(Step),
+    Heap(HeapCall),
+    /// Code without steps has passed it to the function that begins with this step.
+    Caller(Step),
+    /// Nothing since the start of the process.
+    Nothing,
+    /// The search has given up.
+    Unknown,
+}
+
+pub(super) struct Past<'a> {
+    pub(super) inspector: Inspector<'a>,
+    /// The layout at the failure.
+    pub(super) layout: Layout,
+    /// The last log: all steps of one thread from the first of them to the moment `logged_until`.
+    log: Vec<Step>,
+    logged_until: Moment,
+    /// The number of steps that searches for registers have looked at since the caller has cleared it.
+    pub(super) steps_seen: usize,
+    /// The moment after the last write that [`Self::memory_writer`] has searched for.
+    pub(super) written_by: Moment,
+    /// Whether a thread of the process has had buffered stores.
+    pub(super) has_store_buffers: bool,
+}
+
+impl<'a> Past<'a> {
+    pub(super) fn new(mut inspector: Inspector<'a>, layout: Layout) -> Self {
+        let has_store_buffers = inspector.store_buffers().is_ok_and(|used| !used.is_empty());
+        Self {
+            has_store_buffers,
+            inspector,
+            layout,
+            log: Vec::new(),
+            logged_until: Moment::START,
+            steps_seen: 0,
+            written_by: Moment::START,
+        }
+    }
+
+    /// The last step of `thread` before the moment `at`.
+    pub(super) fn step_before(&mut self, thread: u32, at: Moment) -> Result<Option<Step>, EngineError> {
+        let first = self.log.first().filter(|first| first.thread == thread).map(|first| first.at);
+        if first.is_none_or(|first| at <= first) || at > self.logged_until {
+            let ticks = if first == Some(at) { FURTHER_TICKS } else { FIRST_TICKS };
+            self.log = self.inspector.steps_before(thread, at, ticks)?;
+            self.logged_until = at;
+        }
+        Ok(self.log[..self.log.partition_point(|step| step.at < at)].last().copied())
+    }
+
+    /// The instruction that the thread executed before `step`.
+    pub(super) fn previous(&mut self, step: &Step) -> Result<Option<Step>, EngineError> {
+        let mut at = step.at;
+        loop {
+            match self.step_before(step.thread, at)? {
+                // A preempted thread is before the same instruction at two moments.
+                Some(same) if same.at.ip == step.at.ip && same.get(Register::RSP) == step.get(Register::RSP) => {
+                    at = same.at;
+                }
+                other => return Ok(other),
+            }
+        }
+    }
+
+    /// The last time before `step` at which its thread was at one of `instructions`.
+    pub(super) fn last_execution(&mut self, step: &Step, instructions: Vec<u64>) -> Result<Option<Step>, EngineError> {
+        let sought = Sought { instructions, thread: Some(step.thread), ..Sought::default() };
+        self.inspector.last_hit(&sought, step.at)?.map(|hit| self.inspector.go_to(hit.stop.at)).transpose()
+    }
+
+    /// The last time before `step` at which its thread made the call that returns to `address`.
+    pub(super) fn last_call(&mut self, step: &Step, address: u64) -> Result<Option<Step>, EngineError> {
+        /// The longest call instruction that compilers emit.
+        const CALL_BYTES_MAX: u64 = 8;
+        self.last_execution(step, (address.saturating_sub(CALL_BYTES_MAX)..address).collect())
+    }
+
+    pub(super) fn instructions(&mut self, code: Range<u64>) -> Result<Vec<Instruction>, EngineError> {
+        let bytes = self.inspector.read(code.start, (code.end - code.start) as usize)?;
+        Ok(Decoder::with_ip(64, &bytes, code.start, DecoderOptions::NONE).into_iter().collect())
+    }
+
+    /// Goes to the moment `at`, and unwinds the stack there.
+    pub(super) fn stack_at(&mut self, at: Moment) -> Result<(Step, RawStack), EngineError> {
+        let (step, snapshot) = self.snapshot_at(at)?;
+        Ok((step, self.layout.unwinder.stack(&snapshot)))
+    }
+
+    /// The instruction that a signal has interrupted, if `step` is inside its handler.
+    pub(super) fn interrupted(&mut self, step: &Step) -> Result<Option<Step>, EngineError> {
+        let (_, snapshot) = self.snapshot_at(step.at)?;
+        let frames = self.layout.unwinder.stack(&snapshot);
+        let Some(&index) = frames.exact.last().filter(|&&index| index > 0) else { return Ok(None) };
+        let address = frames.addresses[index];
+        // The handler may execute the same instruction, as in `strlen`.
+        let stack = self.layout.unwinder.callers(&snapshot).iter().rfind(|it| it.address == address).map(|it| it.stack);
+        let sought = Sought { instructions: vec![address], stack, ..Sought::default() };
+        // Go may have moved the stack since.
+        let sought = if self.layout.is_go() { Sought { stack: None, ..sought } } else { sought };
+        let mut limit = step.at;
+        while let Some(hit) = self.inspector.last_hit(&sought, limit)? {
+            let found = self.inspector.go_to(hit.stop.at)?;
+            if !self.layout.is_go() || self.layout.is_same_thread(&found, step) {
+                return Ok(Some(found));
+            }
+            limit = found.at;
+        }
+        Ok(None)
+    }
+
+    fn snapshot_at(&mut self, at: Moment) -> Result<(Step, StackSnapshot), EngineError> {
+        use Register::{R12, R13, R14, R15, RBP, RBX, RSP};
+        let step = self.inspector.go_to(at)?;
+        let [rsp, rbp, rbx, r12, r13, r14, r15] = [RSP, RBP, RBX, R12, R13, R14, R15].map(|it| step.get(it));
+        let bytes = self.inspector.read(rsp, STACK_BYTES)?;
+        let words = bytes.as_chunks().0.iter().map(|&word| u64::from_le_bytes(word)).collect();
+        let snapshot = StackSnapshot { registers: [step.at.ip, rsp, rbp, rbx, r12, r13, r14, r15], words };
+        Ok((step, snapshot))
+    }
+
+    /// The value of `slot` before `step`, if it is a general register or at most a word of memory.
+    pub(super) fn value(&mut self, step: &Step, slot: Slot) -> Result<Option<u64>, EngineError> {
+        if !slot.is_memory() || slot.size > 8 {
+            return Ok(step.value(slot));
+        }
+        self.inspector.go_to(step.at)?;
+        Ok(word(&self.inspector.read(slot.start, slot.size as usize)?))
+    }
+
+    /// What gave the memory of `slot` the value that it has before `step`.
+    pub(super) fn memory_writer(&mut self, step: &Step, slot: Slot) -> Result<Writer, EngineError> {
+        if let Some(writer) = self.logged_store(step, slot)? {
+            return Ok(writer);
+        }
+        let functions = if self.layout.may_be_heap(step, slot.start) { self.layout.heap_functions } else { None };
+        let sought =
+            Sought { writes: Some(slot.range()), heap: functions.map(|it| (slot.start, it)), ..Sought::default() };
+        let mut limit = step.at;
+        while let Some(hit) = self.inspector.last_hit(&sought, limit)? {
+            if let Some(call) = self.as_heap_call(hit)? {
+                return Ok(Writer::Heap(call));
+            }
+            self.written_by = hit.stop.at;
+            let Some(store) = self.step_before(hit.stop.thread, hit.stop.at)? else { return Ok(Writer::Unknown) };
+            if self.layout.heap_function(store.at.ip).is_some() {
+                // The allocator keeps its lists in blocks that were freed earlier.
+                let freed = self.heap_call(slot.start, step.at, 0)?.filter(HeapCall::frees);
+                return Ok(freed.map_or(Writer::Outside(store), Writer::Heap));
+            }
+            limit = store.at;
+            let Some(store) = buffered::visible_store(self, &store, step, slot)? else { continue };
+            if !self.is_failed_exchange(&store)? {
+                return Ok(store.written(slot).map_or(Writer::Outside(store), |part| Writer::Instruction(store, part)));
+            }
+        }
+        Ok(Writer::Nothing)
+    }
+
+    fn is_failed_exchange(&mut self, step: &Step) -> Result<bool, EngineError> {
+        match step.operand(0) {
+            Some(target) if step.instruction.mnemonic() == Mnemonic::Cmpxchg => {
+                Ok(self.value(step, target)? != step.value(Slot { size: target.size, ..Slot::of(Register::RAX) }))
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// Finds the store to `slot` in the log, if nothing but the logged steps has run since.
+    fn logged_store(&mut self, load: &Step, slot: Slot) -> Result<Option<Writer>, EngineError> {
+        if self.step_before(load.thread, load.at)?.is_none() {
+            return Ok(None);
+        }
+        let mut next = load;
+        for step in self.log[..self.log.partition_point(|step| step.at < load.at)].iter().rev() {
+            if step.at.clock <= load.alone_since || step.calls_outside(next) || step.returns_outside(next) {
+                break;
+            }
+            if let Some(part) = step.written(slot) {
+                return Ok(
+                    (step.instruction.mnemonic() != Mnemonic::Cmpxchg).then_some(Writer::Instruction(*step, part))
+                );
+            }
+            next = step;
+        }
+        Ok(None)
+    }
+
+    /// The last call before `limit` and since the clock value `since` that allocated or freed the block around `address`.
+    pub(super) fn heap_call(
+        &mut self,
+        address: u64,
+        limit: Moment,
+        since: u64,
+    ) -> Result<Option<HeapCall>, EngineError> {
+        let Some(functions) = self.layout.heap_functions else { return Ok(None) };
+        let sought = Sought { heap: Some((address, functions)), since, ..Sought::default() };
+        self.inspector.last_hit(&sought, limit)?.map_or(Ok(None), |hit| self.as_heap_call(hit))
+    }
+
+    fn as_heap_call(&mut self, Hit { stop, block }: Hit) -> Result<Option<HeapCall>, EngineError> {
+        if stop.reason != Reason::Watch(HEAP_WATCH) {
+            return Ok(None);
+        }
+        let at = match stop.access {
+            Some(at) => at,
+            None => self.step_before(stop.thread, stop.at)?.ok_or(EngineError::Unrepeatable)?.at,
+        };
+        let [start, size, moved_from] = block;
+        Ok(Some(HeapCall { at, block: Slot::memory(start, size), moved_from }))
+    }
+
+    /// What gave the register of `slot` the value that it has before `user`, apart from changes by constants. Also returns
+    /// the value that the writer left there, if that is known.
+    pub(super) fn register_writer(&mut self, user: &Step, slot: Slot) -> Result<(Writer, Option<u64>), EngineError> {
+        let mut next = *user;
+        let mut leaps = 0;
+        while leaps < LEAPS_MAX && self.steps_seen < STEPS_MAX * LEAPS_MAX {
+            let Some(mut step) = self.previous(&next)? else { return Ok((Writer::Caller(next), None)) };
+            self.steps_seen += 1;
+            let value = next.value(slot);
+            if step.returns_outside(&next) {
+                match self.before_callback(step, &next)? {
+                    // An interceptor passes on the result of libc's function.
+                    Some(caller) if slot.register == Register::RAX && caller.calls_outside(&next) => {}
+                    Some(caller) if caller.at.ip == next.at.ip => {
+                        next = caller;
+                        continue;
+                    }
+                    Some(caller) => step = caller,
+                    None => {}
+                }
+            }
+            let calls_outside = step.calls_outside(&next);
+            let has_changed = step.value(slot) != value;
+            match step.written(slot) {
+                Some(part) if !calls_outside && step.adjusts(part) => {}
+                Some(part) if !calls_outside => return Ok((Writer::Instruction(step, part), value)),
+                _ if slot.register == Register::RAX && (calls_outside || has_changed) => {
+                    return Ok((Writer::Outside(step), value));
+                }
+                _ if has_changed => return Ok((Writer::Caller(next), value)),
+                _ => {}
+            }
+            next = step;
+            if self.steps_seen > STEPS_MAX && slot.register.is_gpr64() {
+                leaps += 1;
+                match self.leap(&step, slot)? {
+                    Leap::To(earlier) => next = earlier,
+                    Leap::Ends(writer, value) => return Ok((writer, value)),
+                }
+            }
+        }
+        Ok((Writer::Unknown, None))
+    }
+
+    /// Goes back from `step` over a function that code without steps has called, and after which that code has restored
+    /// the registers of `resumed`. An interceptor calls libc in this way, and the kernel a signal handler.
+    fn before_callback(&mut self, mut step: Step, resumed: &Step) -> Result<Option<Step>, EngineError> {
+        /// The return address, and the two words of lazy binding.
+        const PUSHED_BYTES: u64 = 24;
+        /// A signal handler may run on a stack of its own, which can lie above the thread's.
+        const OTHER_STACK_BYTES: u64 = 4096;
+        let top = resumed.get(Register::RSP);
+        let same_depth = top.saturating_sub(PUSHED_BYTES)..top.saturating_add(OTHER_STACK_BYTES);
+        while !same_depth.contains(&step.get(Register::RSP)) {
+            self.steps_seen += 1;
+            match self.previous(&step)? {
+                Some(previous) if self.steps_seen < STEPS_MAX * LEAPS_MAX => step = previous,
+                _ => return Ok(None),
+            }
+        }
+        Ok(Some(step))
+    }
+
+    /// The call of `pthread_create` that has passed the start routine at `entry` its argument, if that is one.
+    pub(super) fn creation(&mut self, entry: &Step) -> Result<Option<Step>, EngineError> {
+        let Some(mut step) = self.inspector.go_to_creation(entry.thread)? else { return Ok(None) };
+        for _ in 0..STEPS_MAX {
+            let passes = step.get(Register::RDX) == entry.at.ip && step.get(Register::RCX) == entry.get(Register::RDI);
+            if passes && matches!(step.instruction.mnemonic(), Mnemonic::Call | Mnemonic::Jmp) {
+                return Ok(Some(step));
+            }
+            let Some(previous) = self.previous(&step)? else { break };
+            step = previous;
+        }
+        Ok(None)
+    }
+
+    /// Goes back within the function of `step`, to its start or to an instruction that may set the register of `slot`.
+    /// Functions that it calls are taken to follow the calling convention.
+    fn leap(&mut self, step: &Step, slot: Slot) -> Result<Leap, EngineError> {
+        let lost = Leap::Ends(Writer::Unknown, None);
+        let function = self.layout.function(step.at.ip).filter(|function| function.start != step.at.ip);
+        let is_jump = step.instruction.mnemonic() == Mnemonic::Jmp;
+        // A stub of the linker is entered in the middle of its section.
+        let (Some(function), false) = (function, is_jump) else { return Ok(Leap::To(*step)) };
+        let is_result = matches!(slot.register, Register::RAX | Register::RDX);
+        let mut factory = InstructionInfoFactory::new();
+        let mut is_adjusted = false;
+        let mut stops = vec![function.start];
+        for instruction in self.instructions(function)? {
+            let mut used = factory.info(&instruction).used_registers().iter();
+            let sets = used.any(|it| writes(it.access()) && it.register().full_register() == slot.register);
+            if sets && (Step { instruction, ..*step }).adjusts(slot) {
+                is_adjusted = true;
+            } else if sets || is_result && instruction.mnemonic() == Mnemonic::Call {
+                stops.push(instruction.ip());
+            }
+        }
+        if stops.len() > BREAKPOINTS_MAX {
+            return Ok(lost);
+        }
+        let Some(mut found) = self.last_execution(step, stops)? else { return Ok(lost) };
+        if let Some(part) = found.written(slot) {
+            return Ok(Leap::Ends(Writer::Instruction(found, part), if is_adjusted { None } else { step.value(slot) }));
+        }
+        if is_result && found.instruction.mnemonic() == Mnemonic::Call {
+            let returned = self.last_execution(step, vec![found.instruction.next_ip()])?;
+            found = returned.filter(|it| it.at > found.at).unwrap_or(*step);
+        }
+        Ok(if is_adjusted || found.value(slot) == step.value(slot) { Leap::To(found) } else { lost })
+    }
+}
+
+/// The result of [`Past::leap`].
+enum Leap {
+    To(Step),
+    Ends(Writer, Option<u64>),
+}
+
+/// The number in one to eight bytes.
+pub(super) fn word(bytes: &[u8]) -> Option<u64> {
+    (1..=8).contains(&bytes.len()).then(|| bytes.iter().rfold(0, |word, &byte| word << 8 | u64::from(byte)))
+}

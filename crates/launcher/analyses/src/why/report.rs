@@ -1,0 +1,202 @@
+//! The result of `relive why`. Its text is as the program's files have it, so it may contain control characters.
+
+use relive_debuginfo::names::Frame;
+use relive_languages::Language;
+use relive_languages::exceptions::Exception;
+use serde::Serialize;
+use std::ffi::OsString;
+
+/// How a process failed, and where the values that made it fail came from.
+#[derive(Clone, Debug)]
+pub struct Explanation {
+    /// The arguments of the process.
+    pub arguments: Option<Vec<OsString>>,
+    /// The language of its runtime, if it has one.
+    pub language: Option<Language>,
+    /// The last exception that it has printed, if it is in Python or Java and has exited with an error.
+    pub exception: Option<Exception>,
+    /// What went wrong.
+    pub failure: Failure,
+    /// Where and when.
+    pub site: Site,
+    /// One chain for each value.
+    pub chains: Vec<Chain>,
+    /// Advice on files without debug information.
+    pub notes: Vec<String>,
+}
+
+/// What went wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// A read or a write faulted.
+    BadAccess {
+        /// The first address that could not be accessed.
+        address: u64,
+        /// Whether it was a write.
+        writes: bool,
+    },
+    /// A call, jump or return went where there is no code.
+    BadJump {
+        /// Its target.
+        address: u64,
+    },
+    /// An integer division faulted.
+    Division {
+        /// Otherwise it overflowed.
+        is_by_zero: bool,
+    },
+    /// The stack ran out.
+    StackOverflow,
+    /// A block was freed twice.
+    DoubleFree {
+        /// The block.
+        address: u64,
+    },
+    /// `free` rejected a pointer that the process had not allocated.
+    BadFree {
+        /// The pointer.
+        address: u64,
+    },
+    /// The allocator found its own data damaged.
+    CorruptHeap,
+    /// The program called `abort`, as a failed assertion does.
+    Abort,
+    /// A Rust or Go program panicked.
+    Panic,
+    /// A Go test was marked as failed.
+    FailedTest,
+    /// Another signal ended the process.
+    Signal,
+    /// The process exited.
+    Exit,
+    /// Its recording ends before it did.
+    Unfinished,
+}
+
+/// One execution of one instruction.
+#[derive(Clone, Debug)]
+pub struct Site {
+    /// The rank, in an MPI job.
+    pub rank: Option<u32>,
+    /// The thread's name, such as `0.1`.
+    pub thread: String,
+    /// The logical thread, such as `goroutine 7` or `thread 0.1`.
+    pub logical_thread: String,
+    /// The argument for gdb's `goto`.
+    pub position: String,
+    /// The frames, innermost first.
+    pub stack: Vec<Frame>,
+    /// The innermost frame of the user's code.
+    pub place: Frame,
+    /// The text of its line.
+    pub source: Option<String>,
+    /// The locks that the thread held, by name or address.
+    pub locks: Vec<String>,
+}
+
+/// The history of one value, from the failure backwards.
+#[derive(Clone, Debug)]
+pub struct Chain {
+    /// The links, latest first.
+    pub links: Vec<Link>,
+    /// Why there are no more.
+    pub end: End,
+    /// If an MPI call may have written the value in the last link: what is needed to go on in the sender.
+    pub received: Option<Received>,
+}
+
+/// A value that a rank has got from outside.
+#[derive(Clone, Debug)]
+pub struct Received {
+    /// The index of the thread.
+    pub thread: u32,
+    /// The rank's MPI steps before and after the write.
+    pub steps: [u64; 2],
+    /// The value's address.
+    pub address: u64,
+    /// The value.
+    pub contents: Vec<u8>,
+    pub(super) scalar: Option<relive_debuginfo::names::Scalar>,
+    pub(super) is_pointer: bool,
+}
+
+/// Something that a thread did with the value.
+#[derive(Clone, Debug)]
+pub struct Link {
+    /// What it did.
+    pub action: Action,
+    /// Where and when.
+    pub site: Site,
+    /// The address of the memory or the heap block.
+    pub address: Option<u64>,
+    /// The size of the value, or of an allocated block.
+    pub size: u64,
+    /// The variable at that address, or for the heap the type and member.
+    pub variable: Option<String>,
+    /// The value, formatted by its type.
+    pub value: Option<String>,
+    /// The MPI function that has sent or received it, without `MPI_`.
+    pub mpi_function: Option<&'static str>,
+    /// It is a store of only a part of the value that the later link has read.
+    pub is_part: bool,
+    /// The value only passed through the thread's own stack.
+    pub is_local: bool,
+}
+
+/// The kind of a [`Link`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    /// The variable that the user named had the value.
+    Held,
+    /// The thread branched on it, in its last test before it chose the bad value.
+    Tested,
+    /// The thread loaded it.
+    Read,
+    /// It stored it.
+    Stored,
+    /// It put a constant into a register.
+    Set,
+    /// It computed it from several inputs.
+    Computed,
+    /// A system call or an intercepted function returned it.
+    Returned,
+    /// A system call or an intercepted function wrote it to memory.
+    Received,
+    /// The thread passed it to an MPI call.
+    Sent,
+    /// It passed it to a reduction.
+    Contributed,
+    /// The thread allocated the block.
+    Allocated,
+    /// It freed the block.
+    Freed,
+}
+
+/// Why a [`Chain`] ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum End {
+    /// The value is a constant, or the address of a variable.
+    Constant,
+    /// It was computed from several inputs.
+    Computed,
+    /// It came from the kernel, or from a function that relive intercepts.
+    Outside,
+    /// Nothing has written the memory since the process started.
+    Initial,
+    /// Nothing has written it since the snapshot at which the trace begins.
+    Dropped,
+    /// Nothing has written it since its block was allocated.
+    Unwritten,
+    /// The value is the address of a new block.
+    Allocation,
+    /// The block had been freed.
+    Freed,
+    /// A reduction has made it, and none of the contributions stands out.
+    Reduction,
+    /// It came from an MPI call, and could not be found in the sender.
+    Message,
+    /// The chain is longer than relive follows.
+    Limit,
+}

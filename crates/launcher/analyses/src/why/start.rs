@@ -1,0 +1,239 @@
+//! Says what a failure was, and from which values its chains start.
+
+use super::condition;
+use super::follow::{RawChain, add_release, culprit, follow, freed, stale_pointer};
+use super::naming::Namer;
+use super::past::{HeapCall, Past, Writer};
+use super::report::{End, Failure};
+use iced_x86::{Mnemonic, Register};
+use relive_checkpoints::EngineError;
+use relive_checkpoints::inspector::Step;
+use relive_checkpoints::operands::{Access, Slot};
+use relive_processes::maps::Mapping;
+use relive_sys::linux::constants::{SIGBUS, SIGFPE, SIGILL, SIGSEGV};
+use relive_trace::control::debugger::Moment;
+use relive_trace::control::debugger::history::HeapFunction;
+use rustix::process::Signal;
+
+const SIGABRT: u32 = Signal::ABORT.as_raw().cast_unsigned();
+/// A fault this close to the stack pointer is a stack overflow, and one this close to an argument is that argument's.
+const NEAR_BYTES: u64 = 1 << 16;
+
+/// A failure, and the step at which the program's state is examined.
+pub(super) struct Start {
+    pub(super) failure: Failure,
+    pub(super) step: Step,
+    pub(super) suspect: Suspect,
+}
+
+/// What is followed unless the user names a value.
+pub(super) enum Suspect {
+    Nothing,
+    Pointer(Slot),
+    Number(Slot),
+    /// The operands of the test before the step, which is a call.
+    Condition,
+    /// The earlier release of a block.
+    Freed(HeapCall),
+    /// The headers around a block.
+    Headers(Slot),
+}
+
+/// Examines a fatal signal. `step` is the last of its thread, and `crash` has the registers at the signal.
+pub(super) fn of_signal(
+    past: &mut Past<'_>,
+    namer: &Namer<'_>,
+    mut step: Step,
+    crash: &Step,
+    signal: u32,
+) -> Result<Start, EngineError> {
+    if !past.layout.mapping(crash.at.ip).is_some_and(Mapping::is_executable) {
+        while step.at.ip == crash.at.ip {
+            step = past.previous(&step)?.ok_or(EngineError::Unrepeatable)?;
+        }
+        return Ok(bad_jump(&step, crash.at.ip));
+    }
+    if step.at.ip == crash.at.ip
+        && let Some(start) = of_fault(past, &step, signal)?
+    {
+        return Ok(start);
+    }
+    if let Some(function) = past.layout.heap_function(step.at.ip) {
+        return in_allocator(past, &step, function);
+    }
+    if let Some((access, address)) = faulting_access(past, crash)
+        && signal == SIGSEGV
+    {
+        // The fault is in a function that relive intercepts.
+        let is_near = |&register: &Register| address.wrapping_sub(step.get(register)) < NEAR_BYTES;
+        let argument = [Register::RDI, Register::RSI, Register::RDX].into_iter().find(is_near);
+        let suspect = argument.map_or(Suspect::Nothing, |register| Suspect::Pointer(Slot::of(register)));
+        return Ok(Start { failure: Failure::BadAccess { address, writes: access.writes }, step, suspect });
+    }
+    // A crash handler raises the signal again, or aborts. The fault is then the instruction that it has interrupted.
+    if let Some(fault) = past.interrupted(&step)?
+        && let Some(start) = of_fault(past, &fault, signal)?
+    {
+        return Ok(start);
+    }
+    let call = users_call(past, namer, &step)?.unwrap_or(step);
+    Ok(match signal {
+        SIGABRT => Start { failure: Failure::Abort, step: call, suspect: Suspect::Condition },
+        SIGILL => Start { failure: Failure::Signal, step: call, suspect: Suspect::Condition },
+        _ => Start { failure: Failure::Signal, step: call, suspect: Suspect::Nothing },
+    })
+}
+
+/// Examines a panic, an exit or the end of the recording at `last`. `entry` is an address in the program.
+pub(super) fn without_signal(
+    past: &mut Past<'_>,
+    namer: &Namer<'_>,
+    last: &Step,
+    failure: Failure,
+    entry: u64,
+) -> Result<Start, EngineError> {
+    if failure != Failure::Unfinished {
+        if let Some(step) = users_call(past, namer, last)? {
+            return Ok(Start { failure, step, suspect: Suspect::Condition });
+        }
+        if let Some(step) = return_of_main(past, last, entry)? {
+            return Ok(Start { failure, step, suspect: Suspect::Number(Slot::of(Register::EAX)) });
+        }
+    }
+    Ok(Start { failure, step: *last, suspect: Suspect::Nothing })
+}
+
+/// The step at which `main` has returned. Its variables are still intact there.
+fn return_of_main(past: &mut Past<'_>, last: &Step, entry: u64) -> Result<Option<Step>, EngineError> {
+    let main = past.layout.functions(entry, |name| name == "main");
+    let Some(code) = main.first().and_then(|&(_, address)| past.layout.function(address)) else { return Ok(None) };
+    let returns = past.instructions(code)?.into_iter().filter(|instruction| instruction.mnemonic() == Mnemonic::Ret);
+    past.last_execution(last, returns.map(|instruction| instruction.ip()).collect())
+}
+
+/// The call in the user's innermost frame that has led to `step`.
+fn users_call(past: &mut Past<'_>, namer: &Namer<'_>, step: &Step) -> Result<Option<Step>, EngineError> {
+    let (_, stack) = past.stack_at(step.at)?;
+    match namer.users_frame(&stack) {
+        Some(0) => Ok(Some(*step)),
+        Some(index) => past.last_call(step, stack.addresses[index]),
+        None => Ok(None),
+    }
+}
+
+fn bad_jump(step: &Step, address: u64) -> Start {
+    let suspect = step.branch_target().map_or(Suspect::Nothing, Suspect::Pointer);
+    Start { failure: Failure::BadJump { address }, step: *step, suspect }
+}
+
+fn faulting_access(past: &Past<'_>, step: &Step) -> Option<(Access, u64)> {
+    step.accesses().into_iter().find_map(|it| Some((it, past.layout.first_fault(it.slot, it.writes)?)))
+}
+
+/// Examines an instruction that may have faulted.
+pub(super) fn of_fault(past: &mut Past<'_>, step: &Step, signal: u32) -> Result<Option<Start>, EngineError> {
+    let start = |failure, suspect| Ok(Some(Start { failure, step: *step, suspect }));
+    let faulting = faulting_access(past, step);
+    if faulting.is_none() {
+        if signal == SIGFPE && matches!(step.instruction.mnemonic(), Mnemonic::Div | Mnemonic::Idiv) {
+            let Some(divisor) = step.operand(0) else { return Ok(None) };
+            let is_by_zero = past.value(step, divisor)? == Some(0);
+            return start(Failure::Division { is_by_zero }, Suspect::Number(divisor));
+        }
+        if let Some(target) = step.branch_target()
+            && let Some(address) = past.value(step, target)?
+            && !past.layout.mapping(address).is_some_and(Mapping::is_executable)
+        {
+            return Ok(Some(bad_jump(step, address)));
+        }
+    }
+    // A mapped address faults if it is misaligned, or beyond the end of its file.
+    let is_misaligned = |slot: Slot| slot.size >= 16 && !slot.start.is_multiple_of(slot.size);
+    let mapped = step.accesses().first().map(|access| (*access, access.slot.start));
+    let mapped = mapped.filter(|(access, _)| signal == SIGBUS || signal == SIGSEGV && is_misaligned(access.slot));
+    let Some((access, address)) = faulting.or(mapped) else { return Ok(None) };
+    let stack = step.get(Register::RSP);
+    if address.abs_diff(stack) < NEAR_BYTES && !past.layout.is_readable(stack.wrapping_sub(256)) {
+        return start(Failure::StackOverflow, Suspect::Nothing);
+    }
+    let base = step.get(access.base);
+    let is_scaled = step.instruction.memory_index_scale() > 1;
+    let suspect = match (access.base.is_gpr(), access.index.is_gpr()) {
+        (false, false) => Suspect::Nothing,
+        (false, true) => Suspect::Number(Slot::of(access.index)),
+        (true, true) if past.layout.is_readable(base) => Suspect::Number(Slot::of(access.index)),
+        (true, true) if !is_scaled && past.layout.is_readable(step.get(access.index)) => {
+            Suspect::Number(Slot::of(access.base))
+        }
+        (true, true) if !is_scaled && culprit(past, [base, step.get(access.index)]) == 1 => {
+            Suspect::Pointer(Slot::of(access.index))
+        }
+        (true, _) => Suspect::Pointer(Slot::of(access.base)),
+    };
+    start(Failure::BadAccess { address, writes: access.writes }, suspect)
+}
+
+/// Examines an abort or a fault inside the call of the allocator at `step`.
+fn in_allocator(past: &mut Past<'_>, step: &Step, function: HeapFunction) -> Result<Start, EngineError> {
+    let address = step.get(Register::RDI);
+    if !matches!(function, HeapFunction::Free | HeapFunction::Realloc) || address == 0 {
+        return Ok(Start { failure: Failure::CorruptHeap, step: *step, suspect: Suspect::Nothing });
+    }
+    // The call may have begun one instruction earlier.
+    let caller = Moment { ip: 0, ..step.at };
+    let (failure, suspect) = match past.heap_call(address, caller, 0)?.filter(|call| call.block.start == address) {
+        Some(call) if call.frees() => (Failure::DoubleFree { address }, Suspect::Freed(call)),
+        Some(call) => (Failure::CorruptHeap, Suspect::Headers(call.block)),
+        None => (Failure::BadFree { address }, Suspect::Pointer(Slot::of(Register::RDI))),
+    };
+    Ok(Start { failure, step: *step, suspect })
+}
+
+/// Follows the suspect of `start`.
+pub(super) fn chains(past: &mut Past<'_>, start: &Start) -> Result<Vec<RawChain>, EngineError> {
+    let step = &start.step;
+    let mut chains = match start.suspect {
+        Suspect::Nothing => Vec::new(),
+        Suspect::Number(slot) => vec![follow(past, step, slot, false)?],
+        Suspect::Pointer(slot) => {
+            let mut chain = follow(past, step, slot, true)?;
+            add_release(past, &mut chain, step.at)?;
+            vec![chain]
+        }
+        Suspect::Condition => condition::of_call(past, step)?,
+        Suspect::Freed(call) => vec![freed(past, &call)?],
+        Suspect::Headers(block) => return overwritten_header(past, step, block),
+    };
+    if past.inspector.is_late() {
+        return Ok(chains);
+    }
+    if let Some(first) = chains.first().filter(|chain| chain.end != End::Freed && start.failure != Failure::Exit) {
+        let stale = stale_pointer(past, first)?;
+        chains.extend(stale);
+    }
+    let choice = match &chains[..] {
+        // The compiler has made a path of its own for a null pointer.
+        [] if matches!(start.failure, Failure::BadAccess { .. }) => Some(step.at),
+        [] if matches!(start.suspect, Suspect::Condition) => Some(step.at),
+        [only] => condition::choice(only),
+        _ => None,
+    };
+    if let Some(at) = choice {
+        chains.extend(condition::behind_choice(past, at)?);
+    }
+    // An exit status has usually been passed along for a while, which explains nothing.
+    chains.retain(|chain| start.failure != Failure::Exit || chain.crosses_threads);
+    Ok(chains)
+}
+
+/// Follows glibc's header of `block` or of the next block, if the program has written it.
+fn overwritten_header(past: &mut Past<'_>, step: &Step, block: Slot) -> Result<Vec<RawChain>, EngineError> {
+    let chunk_bytes = (block.size + 8).next_multiple_of(16).max(32);
+    for address in [block.start - 8, block.start - 8 + chunk_bytes] {
+        let header = Slot::memory(address, 8);
+        if let Writer::Instruction(..) = past.memory_writer(step, header)? {
+            return Ok(vec![follow(past, step, header, false)?]);
+        }
+    }
+    Ok(Vec::new())
+}

@@ -1,0 +1,74 @@
+//! `--value`: finds the variable or the address that the user has named, and follows it.
+
+use super::WhyError;
+use super::follow::{RawLink, follow};
+use super::naming::Namer;
+use super::past::{Past, word};
+use super::report::{Action, Chain};
+use iced_x86::Register::{self, R8, R9, R10, R11, R12, R13, R14, R15, RAX, RBP, RBX, RCX, RDI, RDX, RSI, RSP};
+use relive_checkpoints::inspector::Step;
+use relive_checkpoints::operands::Slot;
+use relive_debuginfo::names::lookup::{Found, LookupError, Storage};
+use relive_debuginfo::names::{ScalarKind, Symbols};
+use std::cell::RefCell;
+
+/// The largest variable that is watched. The process hashes it after each system call.
+pub(super) const BYTES_MAX: u64 = 1 << 16;
+
+/// The register with this DWARF number.
+fn register(number: u16) -> Option<Register> {
+    const GENERAL: [Register; 16] = [RAX, RDX, RCX, RBX, RSI, RDI, RBP, RSP, R8, R9, R10, R11, R12, R13, R14, R15];
+    match number {
+        17..=32 => Some(Register::XMM0 + u32::from(number - 17)),
+        _ => GENERAL.get(usize::from(number)).copied(),
+    }
+}
+
+/// Reads `0xADDRESS` or `0xADDRESS:BYTES`. The default size is that of the global there, or else what the alignment allows.
+fn at_address(symbols: &Symbols, text: &str) -> Option<Found> {
+    let mut parts = text.strip_prefix("0x")?.splitn(2, ':');
+    let address = u64::from_str_radix(parts.next()?, 16).ok()?;
+    let scalar = symbols.global(address).and_then(|global| global.scalar).filter(|scalar| scalar.offset == 0);
+    let size = match parts.next() {
+        Some(bytes) => bytes.parse().ok()?,
+        None => scalar.as_ref().map_or(1 << address.trailing_zeros().min(3), |scalar| scalar.size),
+    };
+    Some(Found { storage: Storage::Memory(address), size, scalar: scalar.filter(|scalar| scalar.size == size) })
+}
+
+/// The chain of the value that `text` names before `step`.
+pub(super) fn chain(past: &mut Past<'_>, namer: &Namer<'_>, step: &Step, text: &str) -> Result<Chain, WhyError> {
+    let unknown = |cause| WhyError::Lookup { value: text.to_owned(), cause };
+    let (_, stack) = past.stack_at(step.at)?;
+    let found = if text.starts_with(|letter: char| letter.is_ascii_digit()) {
+        at_address(namer.symbols(), text).ok_or_else(|| WhyError::BadAddress(text.to_owned()))?
+    } else {
+        let inspector = RefCell::new(&mut past.inspector);
+        let read = |storage| match storage {
+            Storage::Memory(address) => word(&inspector.borrow_mut().read(address, 8).ok()?),
+            Storage::Register(number) => step.value(Slot::of(register(number)?)),
+        };
+        namer.symbols().find_variable(text, &stack, step.get(RSP), &read).map_err(unknown)?
+    };
+    let Found { storage, size, scalar } = found;
+    if !(1..=BYTES_MAX).contains(&size) {
+        return Err(WhyError::BadSize { value: text.to_owned(), size });
+    }
+    let slot = match storage {
+        Storage::Memory(address) if past.inspector.read(address, size as usize)?.len() < size as usize => {
+            return Err(WhyError::Unmapped { value: text.to_owned(), address });
+        }
+        Storage::Memory(address) => Slot::memory(address, size),
+        Storage::Register(number) => {
+            Slot { size: size.min(8), ..Slot::of(register(number).ok_or(unknown(LookupError::OptimisedOut))?) }
+        }
+    };
+    let is_pointer = scalar.as_ref().is_some_and(|scalar| scalar.kind == ScalarKind::Pointer);
+    let mut raw = follow(past, step, slot, is_pointer)?;
+    raw.links.retain(|link| link.at != step.at);
+    if let Some(store) = raw.links.first_mut().filter(|link| link.action == Action::Stored) {
+        store.is_local = false;
+    }
+    raw.links.insert(0, RawLink { value: step.value(slot), ..RawLink::new(Action::Held, step.at, slot) });
+    Ok(namer.chain(past, &raw, Some((text, scalar)))?)
+}

@@ -1,0 +1,14 @@
+//! Reads the debug information and the source files of a program.
+//!
+//! [`locate`] unwinds the [`stacks`] that a process has saved, and [`names`] gives their functions, lines and variables.
+//! [`sources`] finds and reads source files. This crate knows nothing of traces or races, and it prints nothing.
+#![forbid(unsafe_code)]
+
+pub mod code;
+pub mod frames;
+pub mod go;
+pub mod locate;
+pub mod names;
+pub mod runtime_file;
+pub mod sources;
+pub mod stacks;

@@ -1,0 +1,466 @@
+//! One run of a hunt: a recording, then the user's check, then perhaps a race analysis. A child process does each stage.
+
+use super::files::RunFiles;
+use super::findings::Findings;
+use super::launchers::{GRACE, Launcher, Launchers, Reply, Request};
+use super::runners::KnownSigns;
+use super::script::{Given, Script};
+use super::shared_file::SharedFile;
+use super::stalls::{self, Made};
+use super::trials::Stop;
+use super::{Failure, Found, HuntError, HuntOptions, NoTest, wait};
+use relive_processes::launch::signals::BlockedSignals;
+use relive_processes::launch::supervise::{Outcome, SupervisedChild};
+use relive_processes::procfs;
+use relive_session::mpi::JobTrace;
+use relive_session::record::Plan;
+use relive_store::data_file::Series;
+use relive_trace::bytes::read_file_header;
+use relive_trace::job::{rank_folder, ranks_in};
+use relive_trace::layout::{FileHeader, end, stop};
+use relive_trace::manifest::{self, Chaos, FileEntry, Hang, Manifest, State};
+use relive_trace::script::ThreadRun;
+use relive_trace::stalls::{Change, Visit};
+use rustix::process::Signal;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::fd::BorrowedFd;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant, SystemTime};
+
+/// What a run is to be.
+#[derive(Debug)]
+pub(super) struct RunPlan<'a> {
+    pub(super) run: u64,
+    pub(super) files: RunFiles,
+    pub(super) seed: u64,
+    /// The plan for its recorder, without the path of the script.
+    pub(super) plan: Plan,
+    pub(super) timeout: Duration,
+    pub(super) script: &'a [ThreadRun],
+    pub(super) given: Option<&'a Given>,
+    /// Unless this is `None`, the run also logs its visits.
+    pub(super) changes: Option<Vec<Change>>,
+}
+
+/// What the race detector looks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Analysis {
+    Races,
+    /// The accesses that might race if locks were taken in another order.
+    Candidates,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Record,
+    Check,
+    Analysis(Analysis),
+}
+
+/// What has become of a run.
+#[derive(Debug)]
+pub(super) enum Progress {
+    Busy,
+    Passed,
+    Failed(Failure),
+    Analysed(Analysis, Findings),
+}
+
+/// A run that has not been judged yet. Dropping it ends its processes.
+#[derive(Debug)]
+pub(super) struct Job {
+    pub(super) run: u64,
+    pub(super) files: RunFiles,
+    pub(super) plan: Plan,
+    stage: Stage,
+    /// `None` between stages.
+    worker: Option<Worker>,
+    was_cut_short: bool,
+    pub(super) started: Instant,
+    /// When the current stage is ended. A recording has its own timeout.
+    deadline: Option<Instant>,
+    pub(super) chaos: Chaos,
+    /// That of the finished recording. An MPI job has one for each rank instead.
+    manifest: Option<Manifest>,
+    script: Option<Script>,
+    changes: Vec<Change>,
+    stalls: Option<SharedFile>,
+}
+
+/// The process that does a job's current stage.
+#[derive(Debug)]
+enum Worker {
+    Launcher(Launcher),
+    /// The check, or an analysis.
+    Other(SupervisedChild),
+}
+
+/// Whether the trace in `folder` lacks a process, or the end of one that did not outlive the first.
+fn is_partial(folder: &Path, manifest: &Manifest) -> bool {
+    let has_stopped = |file: &FileEntry| {
+        let mut head = [0; size_of::<FileHeader>()];
+        let read = File::open(Series::Recorded.path(folder, file.process)).and_then(|mut it| it.read_exact(&mut head));
+        let header = read.ok().and(read_file_header(&head));
+        header.is_some_and(|header| header.end == end::STOPPED && header.stop_reason != stop::CLOSED)
+    };
+    manifest.lost_processes > 0 || manifest.files.iter().any(has_stopped)
+}
+
+impl Job {
+    /// Starts the recording.
+    pub(super) fn start(
+        options: &HuntOptions<'_>,
+        plan: &RunPlan<'_>,
+        launchers: &mut Launchers,
+        blocked: &BlockedSignals,
+    ) -> io::Result<Self> {
+        let RunPlan { run, seed, timeout, .. } = *plan;
+        let script = options.logs_thread_runs.then(|| Script::new(plan.script, plan.given)).transpose()?;
+        let stalls = plan.changes.as_deref().map(stalls::file_with).transpose()?;
+        let changes = plan.changes.clone().unwrap_or_default();
+        let request = Request {
+            trace: plan.files.trace().into(),
+            output: plan.files.output().map(Into::into),
+            seed,
+            timeout,
+            plan: Plan {
+                script: script.as_ref().map(|script| script.0.path()),
+                stalls: stalls.as_ref().map(SharedFile::path),
+                stall_time: stalls::total(&changes),
+                ..plan.plan.clone()
+            },
+        };
+        log::debug!("run {run} has seed {seed}");
+        let launcher = launchers.start(options, &request, blocked)?;
+        Ok(Self {
+            run,
+            files: plan.files.clone(),
+            plan: plan.plan.clone(),
+            stage: Stage::Record,
+            worker: Some(Worker::Launcher(launcher)),
+            was_cut_short: false,
+            started: Instant::now(),
+            deadline: None,
+            chaos: Chaos::default(),
+            manifest: None,
+            script,
+            changes,
+            stalls,
+        })
+    }
+
+    /// Readable once the current stage may have ended.
+    pub(super) fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        self.worker.as_ref().map(|worker| match worker {
+            Worker::Launcher(launcher) => launcher.descriptor(),
+            Worker::Other(child) => child.descriptor(),
+        })
+    }
+
+    /// How the current stage has ended, if it has. A launcher that can make another run goes back to `launchers`.
+    fn poll(&mut self, launchers: &mut Launchers) -> io::Result<Option<Outcome>> {
+        let reply = match &mut self.worker {
+            Some(Worker::Launcher(launcher)) => launcher.reply()?,
+            Some(Worker::Other(child)) => child.try_wait()?.map_or(Reply::Busy, Reply::Ended),
+            None => unreachable!("a job is dropped or gets a new stage when its last one has ended"),
+        };
+        Ok(match reply {
+            Reply::Busy if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) => Some(self.end()),
+            Reply::Busy => None,
+            Reply::Done => {
+                if let Some(Worker::Launcher(launcher)) = self.worker.take() {
+                    launchers.keep(launcher);
+                }
+                Some(Outcome::Exited(0))
+            }
+            Reply::Ended(outcome) => {
+                self.worker = None;
+                Some(outcome)
+            }
+        })
+    }
+
+    /// Starts the next stage if the current one has ended.
+    pub(super) fn advance(
+        &mut self,
+        options: &HuntOptions<'_>,
+        launchers: &mut Launchers,
+        blocked: &BlockedSignals,
+    ) -> Result<Progress, HuntError> {
+        let Some(outcome) = self.poll(launchers)? else { return Ok(Progress::Busy) };
+        let failure = match self.stage {
+            Stage::Record => self.judge_recording(outcome)?,
+            Stage::Check => (outcome != Outcome::Exited(0)).then_some(Failure::Check(outcome)),
+            Stage::Analysis(analysis) => return Ok(Progress::Analysed(analysis, self.findings(outcome)?)),
+        };
+        match (failure, options.check) {
+            (Some(failure), _) => Ok(Progress::Failed(failure)),
+            (None, Some(check)) if self.stage == Stage::Record => {
+                self.begin(Stage::Check, &mut self.check(check.as_ref())?, options.timeout, blocked)?;
+                Ok(Progress::Busy)
+            }
+            (None, _) => Ok(Progress::Passed),
+        }
+    }
+
+    /// Waits for the end of a trial, and returns its failure.
+    pub(super) fn finish(
+        &mut self,
+        options: &HuntOptions<'_>,
+        launchers: &mut Launchers,
+        blocked: &BlockedSignals,
+        deadline: Option<Instant>,
+    ) -> Result<Option<Failure>, Stop> {
+        loop {
+            if let Some(signal) = wait(std::slice::from_ref(self), blocked) {
+                return Err(Stop::Interrupted(signal));
+            }
+            if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                return Err(Stop::OutOfTime);
+            }
+            match self.advance(options, launchers, blocked)? {
+                Progress::Failed(failure) => return Ok(Some(failure)),
+                Progress::Passed => return Ok(None),
+                Progress::Busy | Progress::Analysed(..) => {}
+            }
+        }
+    }
+
+    /// Whether the run has passed, and is being analysed.
+    pub(super) fn is_in_analysis(&self) -> bool {
+        matches!(self.stage, Stage::Analysis(_))
+    }
+
+    fn begin(
+        &mut self,
+        stage: Stage,
+        command: &mut Command,
+        time: Duration,
+        blocked: &BlockedSignals,
+    ) -> io::Result<()> {
+        let child = blocked.with_original_state(|| command.spawn())?;
+        self.worker = Some(Worker::Other(SupervisedChild::new(child)?));
+        self.stage = stage;
+        self.was_cut_short = false;
+        self.deadline = Instant::now().checked_add(time);
+        Ok(())
+    }
+
+    /// The time since the start of the recording, or of its analysis.
+    pub(super) fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// Whether the last stage was ended at its deadline.
+    pub(super) fn was_cut_short(&self) -> bool {
+        self.was_cut_short
+    }
+
+    /// Whether the finished recording is that of an MPI job.
+    pub(super) fn is_mpi_job(&self) -> bool {
+        self.manifest.is_none()
+    }
+
+    /// The result of the analysis that has ended with `outcome`.
+    fn findings(&self, outcome: Outcome) -> Result<Findings, HuntError> {
+        Findings::read(&fs::read(self.files.races())?, outcome)
+            .map_err(|cause| HuntError::Findings { run: self.run, cause })
+    }
+
+    /// The thread runs of the run, if it has logged them all.
+    pub(super) fn thread_runs(&self) -> io::Result<Option<Vec<ThreadRun>>> {
+        self.script.as_ref().map_or(Ok(None), Script::logged)
+    }
+
+    pub(super) fn visits(&self) -> io::Result<Vec<Visit>> {
+        self.stalls.as_ref().map_or(Ok(Vec::new()), stalls::visits_in)
+    }
+
+    /// The most that its stalls really take.
+    pub(super) fn stall_time(&self) -> Duration {
+        stalls::total(&self.changes) * self.plan.clock_divisor.unwrap_or(1)
+    }
+
+    /// The stalls and variations that the run has had.
+    pub(super) fn made(&self, visits: &[Visit]) -> Vec<Made> {
+        Made::among(visits, &self.changes)
+    }
+
+    pub(super) fn found(&self, failure: Failure) -> io::Result<Found> {
+        Ok(Found {
+            run: self.run,
+            failure,
+            chaos: self.chaos.clone(),
+            trace: self.files.trace(),
+            output: self.files.output(),
+            doubt: None,
+            made: self.made(&self.visits()?),
+            process_keys: self.script.as_ref().map_or(Ok(Vec::new()), Script::process_keys)?,
+            plan: self.plan.clone(),
+            started: SystemTime::now() - self.elapsed(),
+            elapsed: self.elapsed(),
+            thread_runs: self.thread_runs()?,
+            inputs: self.script.as_ref().map_or(Ok(Vec::new()), Script::inputs)?,
+        })
+    }
+
+    /// How the run ended, and its strategy. `None` if the trace is incomplete.
+    fn read_ending(&mut self) -> Option<(manifest::Outcome, Chaos)> {
+        let trace = self.files.trace();
+        self.manifest = Manifest::read(&trace).ok();
+        match &self.manifest {
+            Some(manifest) if manifest.state == State::Complete => manifest.outcome.zip(manifest.chaos.clone()),
+            Some(_) => None,
+            None => JobTrace::open(&trace).ok()?.ending_under_chaos(),
+        }
+    }
+
+    /// Whether the finished recording, or that of a rank, lacks a part of the run.
+    fn is_partial(&self) -> bool {
+        let trace = self.files.trace();
+        if let Some(manifest) = &self.manifest {
+            return is_partial(&trace, manifest);
+        }
+        let mut ranks = ranks_in(&trace).into_iter().map(|rank| rank_folder(&trace, rank));
+        ranks.any(|folder| Manifest::read(&folder).is_ok_and(|manifest| is_partial(&folder, &manifest)))
+    }
+
+    /// Reads how the program ended from the manifest, because the recorder's exit status may be its own.
+    fn judge_recording(&mut self, recorder: Outcome) -> Result<Option<Failure>, HuntError> {
+        let Some((outcome, chaos)) = self.read_ending() else {
+            let message = self.own_lines()?.pop();
+            let message = message.unwrap_or_else(|| "record a run: the recorder ended without a trace".to_owned());
+            return Err(HuntError::Record { status: recorder.exit_status(), message });
+        };
+        self.chaos = chaos;
+        Ok(match (self.chaos.hang, outcome) {
+            (Some(Hang::Deadlock), _) => Some(Failure::Deadlock),
+            (Some(Hang::Timeout), _) => Some(Failure::Timeout),
+            (None, manifest::Outcome::Exited(0)) => None,
+            (None, manifest::Outcome::Exited(code)) => Some(Failure::Ended(Outcome::Exited(code.into()))),
+            (None, manifest::Outcome::Killed(signal)) => Some(Failure::Ended(Outcome::Killed(signal.into()))),
+        })
+    }
+
+    /// The lines that the recorder and the runtime have printed.
+    pub(super) fn own_lines(&self) -> io::Result<Vec<String>> {
+        let [_, stderr] = self.files.output();
+        let said = fs::read(stderr)?;
+        let said = String::from_utf8_lossy(&said);
+        Ok(said.lines().filter_map(|line| Some(line.strip_prefix("relive: ")?.to_owned())).collect())
+    }
+
+    /// Refuses a verdict that says nothing about the program: no test has run, or a passing run was not recorded to its
+    /// end.
+    pub(super) fn check_verdict(
+        &self,
+        progress: &Progress,
+        options: &HuntOptions<'_>,
+        signs: &KnownSigns,
+    ) -> Result<(), HuntError> {
+        let status = match *progress {
+            Progress::Passed => 0,
+            Progress::Failed(Failure::Ended(outcome @ Outcome::Exited(_))) => outcome.exit_status(),
+            _ => return Ok(()),
+        };
+        if !options.allows_no_tests {
+            let by_processes = self.manifest.as_ref().and_then(|manifest| NoTest::in_manifest(manifest, status));
+            if let Some(no_test) = NoTest::in_output(&self.files, options.command, status, signs)?.or(by_processes) {
+                return Err(HuntError::NoTest(no_test));
+            }
+        }
+        if matches!(progress, Progress::Passed) && self.is_partial() {
+            let mut said = self.own_lines()?;
+            let line = said.iter().position(|line| line.starts_with("recording ")).map(|at| said.remove(at));
+            let why = line.or(said.pop()).unwrap_or_else(|| "`relive record --chaos` shows why".to_owned());
+            return Err(HuntError::Partial { run: self.run, why });
+        }
+        Ok(())
+    }
+
+    /// The user's check, which reads the program's standard output.
+    fn check(&self, script: &Path) -> io::Result<Command> {
+        let [stdout, stderr] = self.files.output();
+        let said = File::options().append(true).open(stderr)?;
+        let mut command = Command::new("/bin/sh");
+        command.arg("-c").arg(script).stdin(File::open(stdout)?);
+        command.stdout(said.try_clone()?).stderr(said);
+        Ok(command)
+    }
+
+    /// Starts an analysis, which is ended after `time`.
+    pub(super) fn analyse(
+        &mut self,
+        analysis: Analysis,
+        time: Duration,
+        options: &HuntOptions<'_>,
+        blocked: &BlockedSignals,
+    ) -> io::Result<()> {
+        let scope = if analysis == Analysis::Races { "--for-hunt=races" } else { "--for-hunt=candidates" };
+        let mut command = Command::new(options.relive);
+        command.args(["races", "--quiet", scope]).arg(self.files.trace());
+        for file in options.suppressions {
+            command.arg("--suppressions").arg(file);
+        }
+        command.stdin(Stdio::null()).stdout(File::create(self.files.races())?).stderr(Stdio::null());
+        self.started = Instant::now();
+        self.begin(Stage::Analysis(analysis), &mut command, time, blocked)
+    }
+
+    /// Kills the current stage with all that it has started. relive itself gets the chance to remove its files.
+    fn end(&mut self) -> Outcome {
+        self.was_cut_short = true;
+        match self.worker.take() {
+            // Dropping the launcher waits for it.
+            Some(Worker::Launcher(launcher)) => kill_descendants(launcher.pid(), Signal::TERM),
+            Some(Worker::Other(check)) if self.stage == Stage::Check => {
+                kill_descendants(check.pid(), Signal::STOP);
+                check.kill();
+            }
+            Some(Worker::Other(analysis)) => {
+                kill_descendants(analysis.pid(), Signal::TERM);
+                analysis.kill_after(GRACE);
+            }
+            None => {}
+        }
+        Outcome::Killed(Signal::KILL.as_raw())
+    }
+
+    pub(super) fn remove_files(self) {
+        self.files.remove();
+    }
+}
+
+/// Sends `signal` to the process `pid`, and kills all that it has started.
+pub(super) fn kill_descendants(pid: u32, signal: Signal) {
+    const SCANS_MAX: usize = 8;
+    // The children of a process that has ended could not be found, so none may end or fork before all are known.
+    procfs::signal(pid, Signal::STOP);
+    let mut stopped = BTreeSet::new();
+    for _ in 0..SCANS_MAX {
+        let before = stopped.len();
+        for (other, _) in procfs::descendants(pid, &[]) {
+            procfs::signal(other, Signal::STOP);
+            stopped.insert(other);
+        }
+        if stopped.len() == before {
+            break;
+        }
+    }
+    procfs::signal(pid, signal);
+    for other in stopped {
+        procfs::signal(other, Signal::KILL);
+    }
+    if signal != Signal::STOP {
+        procfs::signal(pid, Signal::CONT);
+    }
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        self.end();
+    }
+}

@@ -1,0 +1,215 @@
+//! Whether this process is a rank of an MPI job, and which variables of its environment belong to the launcher.
+
+use object::read::elf::{Dyn, ElfFile64};
+use object::{LittleEndian, Object, ObjectSymbol, ReadCache, elf};
+use relive_processes::launch;
+use relive_processes::procfs;
+use relive_sys::linux::syscall::{file_stat, write};
+use relive_trace::manifest::Rank;
+use rustix::fs::FileType;
+use rustix::process::getppid;
+use rustix::thread::sched_getaffinity;
+use std::env;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::time::Duration;
+
+/// The variables for the rank and the number of ranks: those of Open MPI, of Hydra and PMI-2, and of `PMIx` under
+/// Slurm.
+const RANK_VARIABLES: [[&str; 2]; 3] =
+    [["OMPI_COMM_WORLD_RANK", "OMPI_COMM_WORLD_SIZE"], ["PMI_RANK", "PMI_SIZE"], ["PMIX_RANK", "SLURM_NTASKS"]];
+
+/// Prefixes of the variables through which a rank finds its launcher and its peers.
+pub(super) const LAUNCHER_PREFIXES: [&str; 16] = [
+    "OMPI_",
+    "ORTE_",
+    "PRTE_",
+    "OPAL_",
+    "PMIX_",
+    "PMI_",
+    "HYDRA_",
+    "HYDI_",
+    "MPI_LOCAL",
+    "MPIR_CVAR_CH3_INTERFACE_HOSTNAME",
+    "HWLOC_",
+    "SLURM",
+    "PALS_",
+    "ALPS_",
+    "FLUX_",
+    "SLINGSHOT_",
+];
+
+/// This process as one rank of a job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// Its rank.
+    pub rank: u32,
+    /// The number of ranks.
+    pub size: u32,
+    /// The job's name, which is the same in all ranks of this run; empty if the launcher does not identify its jobs.
+    pub job: String,
+}
+
+fn number(name: &str) -> Option<u32> {
+    env::var(name).ok()?.parse().ok()
+}
+
+impl Member {
+    /// The only rank of a program that was started without a launcher.
+    pub fn singleton() -> Self {
+        Self { rank: 0, size: 1, job: String::new() }
+    }
+
+    /// Reads this process's rank from the environment. Returns `None` if no MPI launcher started it.
+    pub fn from_environment() -> Option<Self> {
+        let read_rank = |[rank, size]: [&'static str; 2]| Some((rank, number(rank)?, number(size)?));
+        // With `-pmi-port`, Hydra tells the number of ranks only to the MPI library.
+        let by_port = || Some(("PMI_ID", number("PMI_ID")?, super::Launcher::of_ancestor()?.count()?));
+        let found = RANK_VARIABLES.into_iter().find_map(read_rank).or_else(by_port);
+        let (name, rank, size) = found.filter(|(_, rank, size)| rank < size)?;
+        let parent = getppid()?.as_raw_nonzero().get().cast_unsigned();
+        // An interactive shell that a batch system has started is rank 0 of 1. The commands typed there are not.
+        if size == 1 && variables_of(parent).iter().any(|(inherited, _)| inherited == name) {
+            return None;
+        }
+        Some(Self { rank, size, job: job_name(parent).unwrap_or_default() })
+    }
+
+    /// Whether no rank on this host has a lower number, as far as the launcher says.
+    pub fn is_first_on_host(&self) -> bool {
+        let local = ["OMPI_COMM_WORLD_LOCAL_RANK", "MPI_LOCALRANKID", "SLURM_LOCALID"].into_iter().find_map(number);
+        self.rank == 0 || local == Some(0)
+    }
+
+    /// Asks Hydra to end the job. Hydra does not do so when a rank exits before `MPI_Init`, and the other ranks would
+    /// wait there forever.
+    pub fn abort_job(code: u8) {
+        /// The delay before the abort, because Hydra drops any output that it has not yet forwarded.
+        const FORWARDING: Duration = Duration::from_millis(200);
+        let is_socket = |&descriptor: &u32| {
+            file_stat(descriptor).is_some_and(|stat| FileType::from_raw_mode(stat.mode).is_socket())
+        };
+        if let Some(connection) = number("PMI_FD").filter(is_socket) {
+            std::thread::sleep(FORWARDING);
+            // If Hydra has gone, the job is over anyway.
+            write(connection, format!("cmd=abort exitcode={code}\n").as_bytes());
+        }
+    }
+
+    /// A name for the [`super::Board`] of this run. Launchers reuse the names of their jobs, so the time at which the
+    /// launcher started is part of it, if all ranks can see that.
+    pub fn board_name(&self) -> String {
+        let started =
+            |pid| fs::read_to_string(format!("/proc/{pid}/stat")).ok()?.rsplit(' ').nth(30).map(str::to_owned);
+        let launcher = if local_ranks() == self.size { super::launcher::ancestor() } else { None };
+        format!("{}-{}", self.job, launcher.and_then(|(pid, _)| started(pid)).unwrap_or_default())
+    }
+
+    /// The description for a manifest.
+    pub(crate) fn described(&self) -> Rank {
+        Rank {
+            rank: self.rank,
+            size: self.size,
+            job: self.job.clone(),
+            derived: false,
+            terminated: false,
+            processors: None,
+        }
+    }
+
+    /// How many ranks on this host share one processor, rounded up.
+    pub(crate) fn ranks_per_processor(&self) -> u32 {
+        // The launcher may have bound this rank to one processor, so use the parent's affinity mask.
+        local_ranks().min(self.size).div_ceil(sched_getaffinity(getppid()).map_or(1, |set| set.count()).max(1)).max(1)
+    }
+}
+
+fn local_ranks() -> u32 {
+    ["OMPI_COMM_WORLD_LOCAL_SIZE", "MPI_LOCALNRANKS"].into_iter().find_map(number).unwrap_or(1)
+}
+
+fn job_name(parent: u32) -> Option<String> {
+    let step = || Some(format!("{}.{}", env::var("SLURM_JOB_ID").ok()?, env::var("SLURM_STEP_ID").ok()?));
+    // All of Hydra's proxies connect to the same port of `mpiexec`.
+    let port = |pid| words_of(pid, "cmdline").into_iter().skip_while(|word| word != "--control-port").nth(1);
+    let of_hydra = || ancestors(parent).find_map(port)?.into_string().ok();
+    env::var("PMIX_NAMESPACE").ok().or_else(of_hydra).or_else(step)
+}
+
+/// `pid`, its parent, and so on.
+pub(super) fn ancestors(pid: u32) -> impl Iterator<Item = u32> {
+    std::iter::successors(Some(pid), |&pid| procfs::parent(pid).filter(|&parent| parent != 0))
+}
+
+/// The NUL-terminated strings in a file of `/proc/PID`.
+pub(super) fn words_of(pid: u32, file: &str) -> Vec<OsString> {
+    let bytes = fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    let words = bytes.strip_suffix(b"\0").into_iter().flat_map(|words| words.split(|&byte| byte == 0));
+    words.map(|word| OsStr::from_bytes(word).to_owned()).collect()
+}
+
+/// The environment with which a process was started.
+pub(super) fn variables_of(pid: u32) -> Vec<(OsString, OsString)> {
+    let split = |entry: OsString| {
+        let (name, value) = entry.as_bytes().split_at(entry.as_bytes().iter().position(|&byte| byte == b'=')?);
+        Some((OsStr::from_bytes(name).to_owned(), OsStr::from_bytes(&value[1..]).to_owned()))
+    };
+    words_of(pid, "environ").into_iter().filter_map(split).collect()
+}
+
+pub(super) fn has_prefix(name: &OsStr, prefixes: &[&str]) -> bool {
+    prefixes.iter().any(|prefix| name.as_bytes().starts_with(prefix.as_bytes()))
+}
+
+/// The `recorded` environment of a rank, with the variables of the present launcher in place of the recorded one's.
+pub(crate) fn environment_for_replay(recorded: Vec<(OsString, OsString)>) -> Vec<(OsString, OsString)> {
+    let present = launch::own_environment().into_iter().filter(|(name, _)| has_prefix(name, &LAUNCHER_PREFIXES));
+    recorded.into_iter().filter(|(name, _)| !has_prefix(name, &LAUNCHER_PREFIXES)).chain(present).collect()
+}
+
+/// Adjusts `environment` for recording a rank's self-contained trace. The MPI libraries must not hook `munmap` to cache
+/// registered memory, because the system calls of the runtime's heap bypass these hooks.
+pub(crate) fn without_memory_hooks(mut environment: Vec<(OsString, OsString)>) -> Vec<(OsString, OsString)> {
+    const SETTINGS: [(&str, &str); 3] =
+        [("UCX_MEM_EVENTS", "no"), ("OMPI_MCA_memory", "^patcher"), ("FI_MR_CACHE_MONITOR", "disabled")];
+    environment.retain(|(name, _)| !SETTINGS.iter().any(|(set, _)| name == set));
+    environment.extend(SETTINGS.map(|(name, value)| (name.into(), value.into())));
+    environment
+}
+
+/// How an executable is linked with MPI.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Linked {
+    /// Not directly. It may still load MPI, as Python does.
+    No,
+    /// With a shared library.
+    Shared,
+    /// It contains the library, whose calls cannot be intercepted.
+    Static,
+}
+
+/// How the ELF file at `path` is linked with MPI. Only a rank is searched for a static library, because that reads all
+/// symbols.
+pub fn linked(path: &Path, is_rank: bool) -> Linked {
+    let inspect = || {
+        let cache = ReadCache::new(File::open(path).ok()?);
+        let file = ElfFile64::<LittleEndian, _>::parse(&cache).ok()?;
+        let defines_mpi = || file.symbols().any(|symbol| symbol.is_definition() && symbol.name() == Ok("PMPI_Init"));
+        let sections = file.elf_section_table();
+        let is_shared = || {
+            let (entries, link) = sections.dynamic(LittleEndian, &cache).ok()??;
+            let strings = sections.strings(LittleEndian, &cache, link).ok()?;
+            let needed = entries.iter().filter(|entry| entry.tag32(LittleEndian) == Some(elf::DT_NEEDED));
+            let mut names = needed.filter_map(|entry| strings.get(entry.val32(LittleEndian)?).ok());
+            Some(names.any(|name| {
+                [&b"libmpi."[..], b"libmpi_", b"libmpich", b"libmpifort"].iter().any(|it| name.starts_with(it))
+            }))
+        };
+        (is_shared() == Some(true))
+            .then_some(Linked::Shared)
+            .or_else(|| (is_rank && defines_mpi()).then_some(Linked::Static))
+    };
+    inspect().unwrap_or(Linked::No)
+}

@@ -1,0 +1,79 @@
+//! Stores the hashes of a rank's output while it runs, because Hydra kills every recorder at once when a job fails.
+
+use super::Printed;
+use relive_control_block::control_block::ControlBlock;
+use relive_sys::linux::syscall::{futex_wait, futex_wake};
+use relive_trace::control::rank::hashes;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+/// The shortest time between two stores that the rank has not asked for.
+const PERIOD: Duration = Duration::from_secs(1);
+/// Each store hashes all output again, so the next one comes this many times its duration later.
+const REST_FACTOR: u32 = 50;
+
+/// The output of a rank that is being recorded.
+#[derive(Debug)]
+pub(crate) struct Keeper {
+    shared: Arc<ControlBlock>,
+    thread: Option<JoinHandle<io::Result<()>>>,
+}
+
+impl Keeper {
+    /// Makes the runtime copy the output, and keeps its hashes in the rank's `folder`. Returns `None` as
+    /// [`Printed::start`] does.
+    pub(crate) fn start(shared: &Arc<ControlBlock>, folder: &Path) -> io::Result<Option<Self>> {
+        let Some(printed) = Printed::start(&shared.control().rank)? else { return Ok(None) };
+        let (own, folder) = (Arc::clone(shared), folder.to_owned());
+        shared.control().rank.output_hashes.store(hashes::KEPT, Release);
+        let thread = thread::Builder::new().name("relive-output".to_owned());
+        let thread = thread.spawn(move || keep(&printed, &own, &folder))?;
+        Ok(Some(Self { shared: Arc::clone(shared), thread: Some(thread) }))
+    }
+
+    /// Stores the hashes for the last time. A replay expects all of them once the manifest has the rank's outcome.
+    pub(crate) fn finish(mut self) -> io::Result<()> {
+        self.stop(hashes::COMPLETE)
+    }
+
+    fn stop(&mut self, how: u32) -> io::Result<()> {
+        let Some(thread) = self.thread.take() else { return Ok(()) };
+        let state = &self.shared.control().rank.output_hashes;
+        state.store(how, Release);
+        futex_wake(state, i32::MAX as u32);
+        thread.join().expect("hashing does not panic")
+    }
+}
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        // The recording has failed, and nothing more is stored.
+        let _ = self.stop(hashes::NOT_KEPT);
+    }
+}
+
+fn keep(printed: &Printed, shared: &ControlBlock, folder: &Path) -> io::Result<()> {
+    let state = &shared.control().rank.output_hashes;
+    let (mut pause, mut stored_bytes) = (PERIOD, 0);
+    loop {
+        futex_wait(state, hashes::KEPT, Some(pause.as_millis().try_into().unwrap_or(u32::MAX)));
+        let (now, began, bytes) = (state.load(Acquire), Instant::now(), printed.bytes());
+        match now {
+            hashes::NOT_KEPT => return Ok(()),
+            hashes::COMPLETE => return printed.store(folder),
+            _ => {}
+        }
+        // The last store reports a failure.
+        if (now == hashes::WANTED || bytes != stored_bytes) && printed.store(folder).is_ok() {
+            stored_bytes = bytes;
+        }
+        pause = PERIOD.max(began.elapsed() * REST_FACTOR);
+        if now == hashes::WANTED && state.compare_exchange(now, hashes::KEPT, AcqRel, Relaxed).is_ok() {
+            futex_wake(state, i32::MAX as u32);
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Checks that this machine lets the runtime work, and after a recording that it has started in the program. Also
+//! chooses the program's environment.
+
+mod go_test;
+
+use super::RecordOptions;
+use crate::mpi::files;
+use crate::mpi::without_memory_hooks;
+use relive_control_block::control_block::ControlBlock;
+use relive_control_block::limits;
+use relive_processes::launch::loading::{NotLoaded, loader_error};
+use relive_processes::launch::supervise::Outcome;
+use relive_processes::launch::{self, Runtime, signals};
+use relive_processes::program::{Program, is_go_program};
+use relive_processes::restrictions::{self, Restricted};
+use relive_store::data_file::{self, Series};
+use relive_trace::manifest::Level;
+use std::ffi::OsString;
+use std::fs::File;
+use std::path::Path;
+
+/// The program's environment, unless that is the launcher's own.
+pub(super) fn variables(options: &RecordOptions<'_>, is_rank: bool) -> Option<Vec<(OsString, OsString)>> {
+    if is_rank {
+        return options.environment.then(|| without_memory_hooks(launch::own_environment()));
+    }
+    if options.chaos.is_none() && !go_test::may_be_started_by(options.program) {
+        return None;
+    }
+    let (name, value) = go_test::uncached(options.runtime.cache())?;
+    let mut variables = launch::own_environment();
+    variables.retain(|(other, _)| other != name);
+    variables.push((name.into(), value));
+    Some(variables)
+}
+
+/// Checks, before the program starts, that no restriction of this machine defeats the recording.
+pub(super) fn check_machine(options: &RecordOptions<'_>) -> Result<(), Restricted> {
+    let program = options.program;
+    if !options.environment {
+        return Ok(());
+    }
+    restrictions::check_patching().map_err(|cause| Restricted { path: program.path.clone(), cause })?;
+    let needs_syscall_level = program.lacks_glibc().is_some() || is_go_program(&program.executable);
+    check_level(program, if needs_syscall_level { Level::Serial } else { options.level })
+}
+
+/// Checks that `level` works on this machine. With `--level auto` it is known only after the run.
+pub(super) fn check_level(program: &Program, level: Level) -> Result<(), Restricted> {
+    if level != Level::Serial {
+        return Ok(());
+    }
+    restrictions::check_translator().map_err(|cause| Restricted { path: program.path.clone(), cause })
+}
+
+/// Checks, after the program has ended, that the runtime has begun the trace in `folder`.
+pub(crate) fn check_started(
+    shared: &ControlBlock,
+    folder: &Path,
+    (program, runtime): (&Program, &Runtime),
+    outcome: Outcome,
+) -> Result<(), NotLoaded> {
+    // SIGHUP, SIGINT, SIGQUIT, SIGKILL and SIGTERM come from outside at any moment, and the exit status shows them.
+    let was_ended = matches!(outcome, Outcome::Killed(1 | 2 | 3 | 9 | 15)) || limits::is_reached(shared.control());
+    if was_ended || !data_file::is_blank(&Series::Recorded.path(folder, 0)) {
+        return Ok(());
+    }
+    let why = loader_error(program, &runtime.library).unwrap_or_else(|| match outcome {
+        Outcome::Killed(signal) => format!("{} killed the program first", signals::name(signal)),
+        Outcome::Exited(code) => format!("the program exited with {code} first; check the limit on memory (ulimit -v)"),
+    });
+    Err(NotLoaded { path: program.path.clone(), why })
+}
+
+/// Opens the files that the rank of an order trace reaches through its launcher.
+pub(super) fn files_of_rank(
+    options: &RecordOptions<'_>,
+    member: &crate::mpi::Member,
+    shared: &relive_trace::control::rank::Rank,
+) -> std::io::Result<Vec<File>> {
+    let mut open = Vec::new();
+    // A path may hold a redacted value.
+    if !options.environment && options.redacted.is_empty() {
+        open.push(files::start_list(options.folder, &shared.used_files)?);
+    }
+    if let Some(folder) = options.chaos.and_then(|chaos| chaos.plan.choices.as_ref()) {
+        let choices = File::open(Path::new(folder).join(member.rank.to_string()));
+        open.extend(choices.inspect(|file| files::share(file, &shared.choices)));
+    }
+    Ok(open)
+}

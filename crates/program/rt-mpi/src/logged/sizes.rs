@@ -1,0 +1,45 @@
+//! Logs how much data a send, a receive or a collective operation has, for the report of a hang.
+
+use super::note;
+use crate::call::Call;
+use crate::library::{Helper, out};
+use crate::{Role, role};
+use relive_eventlog::Op;
+use relive_mpi_table::{Amount, Argument, Ranks};
+
+/// Logs the size that these arguments give. Without the library, only the number of elements is known.
+///
+/// # Safety
+/// The datatype must be valid or null, unless there are no elements.
+pub(super) unsafe fn describe(call: &Call<'_>, count: Argument, datatype: Argument) {
+    let Ok(count) = usize::try_from(call.count(count)) else { return };
+    let datatype = call.handle(datatype);
+    let mut bytes = usize::from(datatype == call.library.byte);
+    // The program's own call must be the one that reports a null handle.
+    if role() == Role::ReplayOrder && count > 0 && ![0, call.library.datatype_null].contains(&datatype) {
+        // SAFETY: guaranteed by the caller; the size has eight bytes.
+        unsafe { call.library.call(Helper::TypeSize, [datatype, out(&mut bytes)]) };
+    }
+    note(Op::MpiSize, count, bytes, 0);
+}
+
+/// Logs the size of one rank's share in a collective operation, if all ranks must agree on it.
+///
+/// # Safety
+/// The arguments must be valid for the function.
+pub(super) unsafe fn describe_collective(call: &Call<'_>) {
+    let Some((sent, received)) = call.target.sent.zip(call.target.entry.function.collective_buffer()) else { return };
+    let count_of = |amount| if let Amount::Count(count) | Amount::PerRank(count) = amount { Some(count) } else { None };
+    let (Some(sent_count), Some(received_count)) = (count_of(sent.amount), count_of(received.amount)) else { return };
+    // The library ignores the arguments of the other buffer on some ranks, and those of both for a negative root.
+    let (buffer, count) = match received.ranks {
+        Ranks::Root(root) if call.int(root) >= 0 => (sent, sent_count),
+        Ranks::Receivers(root) | Ranks::Others(root) if call.int(root) >= 0 => (received, received_count),
+        Ranks::All => (received, received_count),
+        _ => return,
+    };
+    if call.word(buffer.address) != call.library.abi.in_place {
+        // SAFETY: the library is about to use the same arguments.
+        unsafe { describe(call, count, buffer.datatype) };
+    }
+}

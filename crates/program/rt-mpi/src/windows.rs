@@ -1,0 +1,205 @@
+//! One-sided communication, in a self-contained trace.
+//!
+//! Other ranks write into a window without a call of this rank. But a correct program reads what they wrote only after
+//! some call that synchronises. So a recording keeps a copy of each window, and stores the differences as results of
+//! those calls. It also compares before each call, or it would miss a write that restores what the program has changed.
+
+use super::buffers::{self, Span};
+use super::call::{self, Call};
+use super::{interpose, is_hybrid_format, request_calls, role};
+use alloc::vec::Vec;
+use core::ops::Range;
+use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use relive_mpi_table::{Argument, Class, Output, Start, Window};
+use relive_rt::environment::memory::heap;
+use relive_sys::linux::constants::PAGE;
+use relive_sys::sync::lock::Lock;
+
+/// Memory that other ranks may write.
+#[derive(Debug)]
+struct Exposed {
+    window: usize,
+    address: usize,
+    /// What a replay has there, apart from the program's stores since the last comparison.
+    copy: Vec<u8>,
+    /// `MPI_Win_free` frees it.
+    is_of_library: bool,
+}
+
+/// An access whose result has not been stored yet.
+#[derive(Debug)]
+struct Fetch {
+    window: usize,
+    target: i32,
+    buffers: Vec<Span>,
+}
+
+static EXPOSED: Lock<Vec<Exposed>> = Lock::new(Vec::new());
+static FETCHES: Lock<Vec<Fetch>> = Lock::new(Vec::new());
+static IS_USED: AtomicBool = AtomicBool::new(false);
+
+/// Why this trace cannot hold a window, if it cannot.
+pub(super) fn refusal() -> Option<&'static str> {
+    (super::values::applies() || !is_hybrid_format())
+        .then_some("one-sided communication needs a new recording with --messages")
+}
+
+/// Carries out a call on the real library.
+///
+/// # Safety
+/// The arguments must be valid for the function.
+pub(super) unsafe fn carry_out(call: &mut Call<'_>, what: Window) -> i32 {
+    // SAFETY: guaranteed by the caller. The outputs are read only after the library has accepted the call.
+    unsafe {
+        if let Some(why) = refusal() {
+            call::refuse(&call.target.entry, why, call.pc);
+            return call.real();
+        }
+        IS_USED.store(true, Relaxed);
+        match what {
+            Window::Access { window, target } => return access(call, window, target),
+            Window::Free => return free(call),
+            _ => {}
+        }
+        let error = call.real();
+        match what {
+            Window::Test if error == 0 && *call.pointer::<i32>(1) == 0 => call.failed(),
+            Window::Test => call.passed(),
+            _ if error != 0 => {}
+            Window::Create => expose(call, call.library.read_handle(call.word(5)), call.word(0), call.word(1)),
+            Window::Allocate => expose(call, call.library.read_handle(call.word(5)), *call.pointer(4), call.word(0)),
+            Window::Attach => expose(call, call.handle(0), call.word(1), call.word(2)),
+            Window::Detach => EXPOSED.lock().retain(|it| (it.window, it.address) != (call.handle(0), call.word(1))),
+            Window::Complete { window, target } => complete(call, call.handle(window), target.map(|at| call.int(at))),
+            Window::GetAttribute if *call.pointer::<i32>(3) != 0 => {
+                let value = *call.pointer::<usize>(2);
+                let is_exposed = EXPOSED.lock().iter().any(|it| it.address == value);
+                if !is_exposed && (heap::is_from_mpi_library(value as *mut u8) || interpose::is_library(value)) {
+                    call.wrote(value, size_of::<usize>());
+                }
+            }
+            _ => {}
+        }
+        error
+    }
+}
+
+/// Stores all of a new window, which other ranks may have written already.
+unsafe fn expose(call: &mut Call<'_>, window: usize, address: usize, bytes: usize) {
+    if bytes == 0 {
+        return;
+    }
+    // SAFETY: the library has accepted this memory.
+    let copy = unsafe { core::slice::from_raw_parts(address as *const u8, bytes) }.to_vec();
+    call.changes.push((address, copy.clone()));
+    let is_of_library = call.target.class() == Class::Window(Window::Allocate);
+    EXPOSED.lock().push(Exposed { window, address, copy, is_of_library });
+}
+
+unsafe fn free(call: &mut Call<'_>) -> i32 {
+    // SAFETY: the arguments are those of `MPI_Win_free`, which rejects a null pointer.
+    unsafe {
+        let window = (call.word(0) != 0).then(|| call.library.read_handle(call.word(0)));
+        let freed: Vec<_> = EXPOSED.lock().extract_if(.., |it| Some(it.window) == window).collect();
+        let error = call.real();
+        if error != 0 {
+            EXPOSED.lock().extend(freed);
+            return error;
+        }
+        // The call has waited for the accesses of other ranks, and the program may go on using its own memory.
+        for mut exposed in freed {
+            let range = exposed.address..exposed.address + exposed.copy.len();
+            if exposed.is_of_library {
+                call.changes.retain(|(address, _)| !range.contains(address));
+            } else {
+                exposed.compare(&mut call.changes);
+            }
+        }
+        FETCHES.lock().retain(|fetch| Some(fetch.window) != window);
+        0
+    }
+}
+
+unsafe fn access(call: &mut Call<'_>, window: Argument, target: Argument) -> i32 {
+    let request = if let [_, Output::Handle(at)] = *call.target.entry.function.outputs { Some(at) } else { None };
+    // SAFETY: the arguments are valid for the function.
+    unsafe {
+        let error = match request {
+            Some(at) => request_calls::create(call, at, Start::Immediate),
+            None => call.real(),
+        };
+        if error != 0 || call.int(target) == call.library.abi.proc_null {
+            return error;
+        }
+        let buffers = buffers::of_call(call);
+        if !buffers.is_empty() {
+            FETCHES.lock().push(Fetch { window: call.handle(window), target: call.int(target), buffers });
+        }
+    }
+    0
+}
+
+unsafe fn complete(call: &mut Call<'_>, window: usize, target: Option<i32>) {
+    let is_complete = |fetch: &mut Fetch| fetch.window == window && target.is_none_or(|target| target == fetch.target);
+    let complete: Vec<_> = FETCHES.lock().extract_if(.., is_complete).collect();
+    for buffer in complete.into_iter().flat_map(|fetch| fetch.buffers) {
+        // SAFETY: the program must keep the buffer until this call has returned.
+        unsafe { buffer.unchecked().filled(call) };
+    }
+}
+
+/// Called when a request has filled `buffers`. The program may free them before the window's next synchronisation.
+#[inline]
+pub(super) fn request_completed(buffers: &[Span]) {
+    if IS_USED.load(Relaxed) {
+        FETCHES.lock().retain(|fetch| buffers.iter().all(|filled| filled.address != fetch.buffers[0].address));
+    }
+}
+
+/// Adds to the call's results how the windows have changed, if the call may synchronise.
+#[inline]
+pub(super) fn compare(call: &mut Call<'_>) {
+    if !IS_USED.load(Relaxed) || !role().stores() {
+        return;
+    }
+    match call.target.class() {
+        Class::Window(Window::Access { .. } | Window::GetAttribute) => {}
+        // The program may have freed the memory of a window that it has not freed.
+        Class::Finalize if call.target.entry.function.name == "Finalize" => EXPOSED.lock().clear(),
+        _ => EXPOSED.lock().iter_mut().for_each(|exposed| exposed.compare(&mut call.changes)),
+    }
+}
+
+impl Exposed {
+    /// Brings the copy up to date, and appends the words that have changed.
+    fn compare(&mut self, changes: &mut Vec<(usize, Vec<u8>)>) {
+        const WORD_BYTES: usize = 8;
+        let mut now = [0; 4 * PAGE];
+        for (start, copy) in (self.address..).step_by(now.len()).zip(self.copy.chunks_mut(now.len())) {
+            // Other ranks may be writing, and programs free the memory of a window before the window.
+            let now = &mut now[..copy.len()];
+            if !relive_rt::state::checked_memory::read(start, now) || now == copy {
+                continue;
+            }
+            let words = now.chunks(WORD_BYTES).zip(copy.chunks(WORD_BYTES));
+            for (address, (word, _)) in (start..).step_by(WORD_BYTES).zip(words).filter(|(_, (new, old))| new != old) {
+                match changes.last_mut() {
+                    Some((first, bytes)) if *first + bytes.len() == address => bytes.extend_from_slice(word),
+                    _ => changes.push((address, word.to_vec())),
+                }
+            }
+            copy.copy_from_slice(now);
+        }
+    }
+}
+
+/// In a replay, maps what is missing of memory that the library gave to the program.
+pub(super) fn map(range: Range<usize>) {
+    let start = range.start / PAGE * PAGE;
+    if !heap::map_placeholder(start, range.end - start) {
+        // An earlier window has had some of these pages.
+        for page in (start..range.end).step_by(PAGE) {
+            heap::map_placeholder(page, PAGE);
+        }
+    }
+}

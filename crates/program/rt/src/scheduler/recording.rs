@@ -1,0 +1,473 @@
+//! Context switches in a recording: a thread ends its run, waits until it is the holder again, and logs both.
+//!
+//! Except for the requests, everything here runs natively in a hook of the translator.
+
+mod deciding;
+mod requests;
+
+use super::queue::{self, Locked, Poll, Queue};
+use super::{code, debugger, direct, driven, holds, leaving, log, marks, policy, position, script};
+use super::{delaying, sampling, slow_clocks, stalls};
+use crate::state::cell::OnlyCells;
+use crate::state::invariant::{self, Invariant};
+use crate::state::thread::Thread;
+use crate::state::{control, level, slow_path};
+use crate::upcalls::positioned;
+use core::cell::Cell;
+use core::ptr::null_mut;
+use core::sync::atomic::Ordering::{Acquire, Relaxed};
+use deciding::{decide_at_point, decide_when_due, delay_stores, takes_point};
+use relive_dbi::{Cause, Context, Pace};
+use relive_strategy::{Decision, Planned, Slice};
+use relive_sys::linux::clock::Deadline;
+use relive_trace::schedule::{Entry, Wake};
+use relive_trace::stalls::Kind;
+pub(crate) use requests::{request_point, request_point_after_wake, request_point_at_event, request_stop};
+
+/// How often a waiting thread checks that the holder of the shared domain is alive, or that a script still waits.
+const HOLDER_POLL_NS: u64 = 20_000_000;
+/// A thread yields at every this many `pause` instructions, because what it spins on cannot change meanwhile.
+const PAUSES_PER_YIELD: u32 = 8;
+/// The ticks by which a system call shortens the slice. A loop of system calls makes few ticks.
+const TICKS_PER_SYSCALL: u64 = 500;
+/// The ticks by which a point shortens the slice.
+const TICKS_PER_POINT: u64 = 50;
+/// A thread checks about this often whether it keeps a woken thread waiting. Such a thread tends to block again soon.
+const CHECK_INTERVAL: u64 = 1 << 15;
+/// A slice that may end this many times later takes only one trip through the dispatcher.
+const LATE_END_FACTOR: u64 = 8;
+/// Under an adversarial strategy, whose stops are exact: the shortest slice of a thread without a rival, and
+/// the most ticks between two stops.
+const ALONE_TICKS_MIN: u64 = 1 << 17;
+const EXACT_INTERVAL: u64 = 1 << 19;
+/// For this many ticks a thread in one of libc's own signal handlers is not preempted.
+const HANDLER_TICKS_MAX: u64 = 1 << 20;
+
+/// Names a run among those of one thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Run {
+    ticket: u64,
+    is_shared: bool,
+}
+
+/// A thread's scheduling state in a recording.
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) log: log::Log,
+    pub(super) script: script::State,
+    pub(super) stalls: stalls::State,
+    pub(super) search: Cell<Option<delaying::Search>>,
+    /// The number of its random choices in `perturbation.rs`.
+    pub(super) draws: Cell<u64>,
+    /// The thread's index in the queue.
+    pub(super) member: Cell<u32>,
+    last_run: Cell<Option<Run>>,
+    slice: Cell<Slice>,
+    /// The number of steps that it still makes before it acts on `postponed`.
+    steps_left: Cell<u64>,
+    postponed: Cell<Decision>,
+    pauses: Cell<u32>,
+    /// How often it has reached a named access.
+    hits: Cell<u64>,
+    /// Its ticks when it last added its work to the budget.
+    credited: Cell<u64>,
+    /// It has no points.
+    pub(super) is_spared: Cell<bool>,
+    /// No other thread could run when its last slice of this run ended.
+    is_alone: Cell<bool>,
+    /// Its next stop is a point.
+    is_at_point: Cell<bool>,
+    /// It is in code that a replay does not run in the same way, such as one of libc's own signal handlers.
+    is_unrepeatable: Cell<bool>,
+    /// The number of ticks when such a handler started.
+    handler_start: Cell<Option<u64>>,
+    /// It has reached its start routine. A replay creates no thread that libc gives up before that.
+    pub(super) is_logged: Cell<bool>,
+}
+
+// SAFETY: each field is a cell, or consists of cells.
+unsafe impl OnlyCells for State {}
+
+impl State {
+    fn charge(&self, ticks: u64) {
+        let mut slice = self.slice.get();
+        slice.charge(ticks);
+        self.slice.set(slice);
+    }
+
+    pub(super) const NEW: Self = Self {
+        log: log::Log::EMPTY,
+        script: script::State::NEW,
+        stalls: stalls::State::NEW,
+        search: Cell::new(None),
+        draws: Cell::new(0),
+        member: Cell::new(0),
+        last_run: Cell::new(None),
+        slice: Cell::new(Slice::EMPTY),
+        steps_left: Cell::new(0),
+        postponed: Cell::new(Decision::Yield),
+        pauses: Cell::new(0),
+        hits: Cell::new(0),
+        credited: Cell::new(0),
+        is_spared: Cell::new(false),
+        is_alone: Cell::new(false),
+        is_at_point: Cell::new(false),
+        is_unrepeatable: Cell::new(false),
+        handler_start: Cell::new(None),
+        is_logged: Cell::new(true),
+    };
+
+    /// Notes what the thread is to do, and returns what it does now.
+    fn follow(&self, planned: Planned) -> Decision {
+        self.steps_left.set(planned.steps);
+        self.postponed.set(planned.decision);
+        if planned.steps == 0 { planned.decision } else { Decision::Continue }
+    }
+
+    fn at_pause(&self) -> Decision {
+        self.pauses.set(self.pauses.get().wrapping_add(1));
+        if self.pauses.get().is_multiple_of(PAUSES_PER_YIELD) { Decision::Yield } else { Decision::Continue }
+    }
+
+    /// Whether a woken thread waits, and this one has run long enough by tick `now`.
+    fn delays_woken_thread(&self, now: u64) -> bool {
+        let is_awaited = queue::domain().has_woken.load(Relaxed) != 0 && !policy::is_adversarial();
+        is_awaited && self.slice.get().used(now) >= CHECK_INTERVAL / 2
+    }
+}
+
+/// The ticket of the thread's present or last run, if it is under the scheduler.
+pub(super) fn ticket(thread: &Thread) -> Option<u64> {
+    thread.serial.is_on().then_some(thread.serial.recording.last_run.get()?.ticket)
+}
+
+/// Whether a replay could repeat a context switch that the thread makes now.
+pub(super) fn may_be_stalled(thread: &Thread) -> bool {
+    let state = &thread.serial.recording;
+    state.is_logged.get() && !state.is_unrepeatable.get() && !thread.cancellation.sent.load(Relaxed)
+}
+
+/// Whether a signal waits for its delivery at the syscall level.
+fn has_arrived_signal() -> bool {
+    level::thread_block().is_some_and(|block| block.signal().is_some())
+}
+
+/// Sets the budget so that the thread stops at the end of its slice, or at once if a stop was requested.
+fn set_budget(thread: &Thread) {
+    let (progress, state) = (thread.serial.progress(), &thread.serial.recording);
+    let is_wanted = state.is_at_point.get() || state.steps_left.get() > 0 || positioned::is_pending(thread);
+    let scripted = state.script.step_from().saturating_sub(progress.ticks() + 1);
+    let left = if is_wanted { 0 } else { state.slice.get().left(progress.ticks()).min(scripted) };
+    if driven::is_driven() {
+        progress.allow(left.min(CHECK_INTERVAL));
+    } else if policy::is_adversarial() {
+        // Each stop shortens the slice, so only exact ones let a seed keep its decisions.
+        progress.allow(left.min(EXACT_INTERVAL));
+    } else {
+        // The slices of a thread without a rival stay short, and need not end at an exact tick.
+        let most = if state.is_alone.get() { left.saturating_mul(LATE_END_FACTOR) } else { left };
+        progress.allow_between(left.min(CHECK_INTERVAL / 2), most.min(2 * CHECK_INTERVAL));
+    }
+    if has_arrived_signal() {
+        request_stop(thread);
+    }
+}
+
+pub(super) fn charge_syscall(thread: &Thread) {
+    thread.serial.recording.charge(TICKS_PER_SYSCALL);
+    set_budget(thread);
+    // Each call renews the budget, so a loop of calls would never reach the next check.
+    if thread.serial.recording.delays_woken_thread(thread.serial.progress().ticks()) || marks::is_due() {
+        request_stop(thread);
+    }
+}
+
+/// Whether another thread of the domain could run.
+pub(super) fn has_rival(thread: &Thread) -> bool {
+    Queue::lock(thread.tid.get()).runnable().nth(1).is_some()
+}
+
+/// Ends the thread's run with `entry`, and puts the thread into `state`. `prepare` runs under the queue's lock.
+pub(super) fn suspend(thread: &Thread, entry: Entry, state: queue::State, prepare: impl FnOnce(&mut Locked)) {
+    log::append(thread, entry);
+    if driven::is_driven() {
+        driven::note_run(thread);
+    }
+    end_run(thread, state, prepare);
+}
+
+/// Like [`suspend`], without an entry.
+pub(super) fn end_run(thread: &Thread, state: queue::State, prepare: impl FnOnce(&mut Locked)) {
+    marks::run_ends(thread);
+    if holds::is_on() {
+        holds::stalls::run_ends(thread);
+    }
+    let mut queue = Queue::lock(thread.tid.get());
+    if leaving::has_left() {
+        return;
+    }
+    queue::domain().clock.fetch_max(thread.clock_base(), Relaxed);
+    queue.end_run(thread.serial.recording.member.get(), state, |queue| {
+        prepare(queue);
+        script::run_ends(thread);
+    });
+}
+
+/// Waits until the thread is the holder. A thread that waits on a futex becomes runnable at a signal or at `deadline`.
+pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
+    let index = thread.serial.recording.member.get();
+    let progress = thread.serial.progress();
+    let own = queue::member(index);
+    progress.interrupt.store(core::ptr::from_ref(&own.bell).cast_mut(), Relaxed);
+    let mut wake = Wake::Woken;
+    let mut has_slept_long = false;
+    let mut has_woken_itself = false;
+    loop {
+        // A signal rings too, so one that arrives after the next two lines ends the sleep at once.
+        let bell = own.bell.load(Acquire);
+        // SAFETY: this runs natively in a translated thread.
+        let has_signal = unsafe { relive_dbi::deferred_signal() }.is_some();
+        let left = deadline.map(Deadline::nanoseconds_left);
+        let ends_wait = has_signal || left == Some(0);
+        let mut queue = Queue::lock(thread.tid.get());
+        if leaving::has_left() {
+            progress.interrupt.store(null_mut(), Relaxed);
+            return wake;
+        }
+        if has_slept_long {
+            queue::sharers::end_if_orphaned(&queue);
+        }
+        if has_signal && !script::has_next_run(thread) {
+            policy::raise(own);
+        }
+        let polled = queue.poll(index, Poll { ends_wait, has_slept_long });
+        if polled.found.waits() && ends_wait {
+            wake = if has_signal { Wake::Interrupted } else { Wake::TimedOut };
+        }
+        let still_waits = polled.found.waits() && !ends_wait;
+        has_woken_itself |= !still_waits && polled.found != queue::State::Runnable;
+        if polled.has_run {
+            progress.interrupt.store(null_mut(), Relaxed);
+            script::run_begins(thread, has_woken_itself);
+            return wake;
+        }
+        let poll = (queue.needs_timeout() || script::is_followed()).then_some(HOLDER_POLL_NS);
+        drop(queue);
+        let timeout = if still_waits { left.into_iter().chain(poll).min() } else { poll };
+        has_slept_long = debugger::sleep(Some(thread), &own.bell, bell, timeout);
+    }
+}
+
+/// Begins a run of the thread, which has become the holder.
+pub(super) fn resume(thread: &Thread, wake: Wake) {
+    if leaving::has_left() {
+        return;
+    }
+    let domain = queue::domain();
+    queue::await_exit(&domain.exiting);
+    debugger::run_begins(thread, thread.serial.progress());
+    if !thread.serial.recording.is_logged.get() {
+        return start_slice(thread);
+    }
+    let ticket = domain.ticket.load(Relaxed);
+    let is_shared = queue::is_shared();
+    let state = &thread.serial.recording;
+    if let Some(last) = state.last_run.replace(Some(Run { ticket, is_shared })) {
+        invariant::check(last.is_shared != is_shared || last.ticket < ticket, Invariant::TicketsGrow);
+    }
+    marks::before_run(thread);
+    log::append(thread, Entry::Resume { ticket, is_shared, wake });
+    domain.ticket.store(ticket + 1, Relaxed);
+    // Timestamp order then agrees with the order of the runs, so a replay never waits for an event of a later run.
+    thread.join_clock(domain.clock.load(Relaxed));
+    thread.serial.run_start.set(thread.serial.progress().ticks());
+    state.steps_left.set(0);
+    state.is_alone.set(false);
+    start_slice(thread);
+}
+
+fn start_slice(thread: &Thread) {
+    let now = thread.serial.progress().ticks();
+    let mut slice = policy::slice(now);
+    if thread.serial.recording.is_alone.get() && policy::is_adversarial() {
+        slice.extend_to(ALONE_TICKS_MIN);
+    }
+    if holds::is_on() {
+        slice.charge(slice.left(now).saturating_sub(holds::slice_limit(thread)));
+    }
+    thread.serial.recording.slice.set(slice);
+    set_budget(thread);
+}
+
+/// Waits for the thread's next run and begins it. If no other thread has run meanwhile, the last run goes on instead.
+pub(super) fn continue_or_resume(thread: &Thread, deadline: Option<Deadline>) {
+    await_run(thread, deadline);
+    let state = &thread.serial.recording;
+    let last = Run { ticket: queue::domain().ticket.load(Relaxed).wrapping_sub(1), is_shared: queue::is_shared() };
+    if state.is_logged.get() && state.last_run.get() == Some(last) && !leaving::has_left() && !marks::is_due() {
+        queue::await_exit(&queue::domain().exiting);
+        log::retract(&thread.serial.recording.log);
+    } else {
+        resume(thread, Wake::Woken);
+    }
+}
+
+/// Begins the first run of a thread that has just been added to the queue.
+pub(super) fn first_run(thread: &Thread) {
+    if policy::is_chaotic() {
+        thread.serial.recording.credited.set(thread.serial.progress().ticks());
+    }
+    if sampling::has_points(thread) {
+        slow_path::raise(slow_path::CHAOS);
+    }
+    await_run(thread, None);
+    resume(thread, Wake::Woken);
+    // A script counts from the last point, so one must come before any preemption.
+    request_point(thread);
+}
+
+/// Called in a new thread that is about to run its start routine. Its first run is logged as beginning here.
+pub(super) fn start_logging(thread: &Thread) {
+    thread.serial.recording.is_logged.set(true);
+    thread.serial.base.set(thread.serial.progress().ticks());
+    resume(thread, Wake::Woken);
+    if stalls::is_on() {
+        thread.serial.recording.stalls.due.set(Some(Kind::Start));
+        request_stop(thread);
+    }
+}
+
+/// Leaves a handler of libc's own signals out of the thread's position. A replay does not send those signals.
+pub(super) fn skip_handler(thread: &Thread, has_returned: bool) {
+    let (now, state) = (thread.serial.progress().ticks(), &thread.serial.recording);
+    state.is_unrepeatable.set(!has_returned);
+    if !has_returned {
+        state.handler_start.set(Some(now));
+    } else if let Some(start) = state.handler_start.take() {
+        thread.serial.base.set(thread.serial.base.get() + (now - start.max(thread.serial.base.get())));
+    }
+}
+
+/// Called at an anchor after unrepeatable code, such as libc's handler of a cancellation, which never returns.
+pub(super) fn allow_preemption(thread: &Thread) {
+    thread.serial.recording.is_unrepeatable.set(false);
+    thread.serial.recording.handler_start.set(None);
+}
+
+/// Acts on a decision of the policy. `entry` says where the thread is.
+pub(super) fn switch(thread: &Thread, decision: Decision, entry: Entry) {
+    let own = queue::member(thread.serial.recording.member.get());
+    match decision {
+        Decision::Continue => {}
+        Decision::Offer | Decision::Yield => {
+            let lower = |_: &mut Locked| {
+                if decision == Decision::Yield {
+                    policy::lower(own);
+                }
+            };
+            suspend(thread, entry, queue::State::Runnable, lower);
+            continue_or_resume(thread, None);
+        }
+        Decision::Delay(microseconds) => {
+            suspend(thread, entry, queue::State::WaitingTimed, |_| own.address.store(0, Relaxed));
+            continue_or_resume(thread, Some(Deadline::after(slow_clocks::real_length(microseconds * 1000))));
+        }
+    }
+}
+
+/// Handles a recorded thread's stop before the instruction at `context.ip`.
+pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace {
+    let ip = context.ip;
+    let state = &thread.serial.recording;
+    if state.search.get().is_none() {
+        state.charge(TICKS_PER_POINT);
+    }
+    if policy::is_adversarial() {
+        let now = thread.serial.progress().ticks();
+        policy::add_work(now.saturating_sub(state.credited.replace(now)));
+    }
+    let is_new = thread.serial.is_new_stop(ip);
+    let is_point = policy::is_chaotic() && takes_point(thread, context, cause);
+    let is_scripted = is_new && script::at_stop(thread, context);
+    if policy::is_chaotic()
+        && let Some(pace) = delay_stores(thread, context, is_new, is_scripted)
+    {
+        return pace;
+    }
+    let is_spinning = is_new && code::is_pause(ip) && state.at_pause() == Decision::Yield;
+    let mut decision = if cause == Cause::Due { decide_when_due(thread, context) } else { Decision::Continue };
+    let mut is_by_point = cause == Cause::Point;
+    if is_point && decision == Decision::Continue && state.steps_left.get() == 0 {
+        decision = decide_at_point(thread, context);
+        is_by_point = true;
+    }
+    if is_scripted || is_spinning {
+        decision = Decision::Yield;
+    } else if decision == Decision::Continue && cause == Cause::Due && marks::is_due() {
+        decision = Decision::Offer;
+    }
+    let must_go_on =
+        || code::is_in_libc_retry_loop(ip as usize) || thread.finished.get() && code::may_hold_exit_lock(ip as usize);
+    if decision != Decision::Continue && must_go_on() {
+        decision = thread.serial.recording.follow(Planned { decision, steps: 1 });
+    }
+    // A thread that acts on a cancellation reaches the unwinder by another path than in a replay.
+    let may_unwind = is_by_point && thread.cancellation.sent.load(Relaxed) && !thread.ending.get();
+    if decision != Decision::Continue && !thread.serial.recording.is_unrepeatable.get() && !may_unwind {
+        if is_scripted || !is_spinning {
+            script::preempts(thread, ip, None);
+            policy::preempts(state.member.get());
+        }
+        let run = state.last_run.get();
+        switch(thread, decision, Entry::Preempt(position(thread), ip));
+        marks::count((state.last_run.get() != run).into());
+    }
+    if let Some(kind) = state.stalls.due.take().or(is_point.then_some(Kind::Point))
+        && stalls::is_on()
+        && decision == Decision::Continue
+        && may_be_stalled(thread)
+        && !must_go_on()
+    {
+        stalls::at_point(thread, context, kind);
+    }
+    if !thread.serial.recording.is_unrepeatable.get()
+        && let Some(signal) = positioned::take(thread)
+    {
+        log::append(thread, Entry::Signal(position(thread), ip, signal.number as u8));
+        positioned::send(thread, &signal);
+        thread.serial.recording.steps_left.set(0);
+    }
+    // At a point, registers that the program no longer needs may have other values than in a replay.
+    if cause == Cause::Due && has_arrived_signal() {
+        direct::deliver(thread, context);
+    }
+    set_budget(thread);
+    let is_near_preemption = thread.serial.progress().ticks() >= state.script.step_from();
+    if state.steps_left.get() > 0 || is_near_preemption { Pace::Step } else { Pace::Run }
+}
+
+/// Like [`stop`], in a driven replay. Only the number of ticks ends a slice, so a debugger's own stops change nothing.
+pub(super) fn stop_driven(thread: &Thread, context: &Context, cause: Cause) -> Pace {
+    // Under the gdb server every point is one of the debugger's, even if it lies at a `pause`.
+    let is_spinning =
+        cause == Cause::Point && !control::has_gdb_server() && !holds::is_on() && code::is_pause(context.ip);
+    let yields = is_spinning && thread.serial.recording.at_pause() == Decision::Yield;
+    if yields || thread.serial.recording.slice.get().is_over(thread.serial.progress().ticks()) {
+        if has_rival(thread) {
+            debugger::preempts(thread, context);
+            switch(thread, Decision::Yield, Entry::Preempt(position(thread), context.ip));
+        }
+        start_slice(thread);
+    }
+    if holds::is_on() {
+        holds::at_stop(thread, context);
+    }
+    set_budget(thread);
+    Pace::Run
+}
+
+pub(super) fn has_used_half_slice(thread: &Thread) -> bool {
+    let slice = thread.serial.recording.slice.get();
+    let now = thread.serial.progress().ticks();
+    slice.used(now) >= slice.left(now)
+}

@@ -1,0 +1,115 @@
+//! Asks the policy what a recorded thread does at a stop.
+
+use super::{
+    HANDLER_TICKS_MAX, Queue, code, has_arrived_signal, has_rival, policy, positioned, request_stop, script,
+    start_slice,
+};
+use crate::scheduler::delaying::{self, Next};
+use crate::scheduler::sampling;
+use crate::state::thread::Thread;
+use core::sync::atomic::Ordering::Relaxed;
+use relive_dbi::{Cause, Context, Pace};
+use relive_strategy::{Decision, Planned};
+use relive_trace::stalls::Kind;
+
+/// Whether the thread has stopped at a point whose countdown has run out.
+pub(super) fn takes_point(thread: &Thread, context: &Context, cause: Cause) -> bool {
+    // A single step passes over points, so the cause of the stop does not show every atomic instruction.
+    let is_atomic = code::is_atomic(context.ip);
+    let has_countdown = is_atomic || cause == Cause::Point && !code::is_pause(context.ip);
+    let is_taken = has_countdown && sampling::takes_instruction(thread, context);
+    if is_taken && is_atomic {
+        thread.serial.recording.script.has_synchronised.set(true);
+    }
+    is_taken
+}
+
+/// Returns the pace if the stop belongs to a search for stores to delay.
+pub(super) fn delay_stores(thread: &Thread, context: &Context, is_new: bool, is_scripted: bool) -> Option<Pace> {
+    let state = &thread.serial.recording;
+    let has_signal = positioned::is_pending(thread) || has_arrived_signal() || thread.cancellation.sent.load(Relaxed);
+    if has_signal || state.is_unrepeatable.get() || !state.is_logged.get() || state.steps_left.get() > 0 {
+        state.search.set(None);
+        return None;
+    }
+    let next = match state.search.get() {
+        _ if is_new => delaying::at_stop(thread, context, is_scripted),
+        Some(_) => Next::Step,
+        None => Next::Unchanged,
+    };
+    match next {
+        Next::Step => {
+            request_stop(thread);
+            Some(Pace::Step)
+        }
+        // A script may want the next preemption within this tick.
+        Next::Run => Some(if script::is_followed() {
+            request_stop(thread);
+            Pace::Step
+        } else {
+            Pace::Run
+        }),
+        Next::Unchanged => None,
+    }
+}
+
+fn decide_at_synchronisation(thread: &Thread, context: &Context) -> Decision {
+    if !policy::is_adversarial() || !policy::counts_all_points() && !has_rival(thread) {
+        return Decision::Continue;
+    }
+    let state = &thread.serial.recording;
+    // The slice was made longer for lack of a rival.
+    if state.is_alone.get() && has_rival(thread) {
+        state.is_alone.set(false);
+        start_slice(thread);
+    }
+    if state.stalls.due.get() == Some(Kind::AfterWake)
+        && let Some(decision) = policy::after_wake(context)
+    {
+        return decision;
+    }
+    // These delays are limited, and one for which all other threads wait changes nothing.
+    if policy::slows_threads() && Queue::lock(thread.tid.get()).do_all_wait_for(state.member.get()) {
+        return Decision::Continue;
+    }
+    state.follow(policy::at_synchronisation(state.member.get(), context))
+}
+
+pub(super) fn decide_at_point(thread: &Thread, context: &Context) -> Decision {
+    let state = &thread.serial.recording;
+    if !policy::is_adversarial() || !policy::is_named(context.ip) {
+        return if code::is_atomic(context.ip) {
+            decide_at_synchronisation(thread, context)
+        } else {
+            Decision::Continue
+        };
+    }
+    state.hits.set(state.hits.get() + 1);
+    state.follow(policy::at_access(state.member.get(), context.ip, state.hits.get()))
+}
+
+pub(super) fn decide_when_due(thread: &Thread, context: &Context) -> Decision {
+    let (now, state) = (thread.serial.progress().ticks(), &thread.serial.recording);
+    if state.steps_left.get() > 0 {
+        return state.follow(Planned { decision: state.postponed.get(), steps: state.steps_left.get() - 1 });
+    }
+    let is_at_point = state.is_at_point.take();
+    if state.slice.get().is_over(now) || state.delays_woken_thread(now) {
+        // A handler that takes this long has been left by a jump, or spins on another thread.
+        state.is_unrepeatable.set(
+            state.is_unrepeatable.get()
+                & state.handler_start.get().is_some_and(|start| now - start < HANDLER_TICKS_MAX),
+        );
+        state.is_alone.set(!has_rival(thread));
+        if !state.is_unrepeatable.get() && !state.is_alone.get() {
+            thread.serial.recording.follow(policy::at_slice_end());
+        }
+        start_slice(thread);
+    }
+    let state = &thread.serial.recording;
+    if is_at_point && state.steps_left.get() == 0 {
+        decide_at_synchronisation(thread, context)
+    } else {
+        Decision::Continue
+    }
+}
