@@ -12,7 +12,6 @@ use relive_processes::launch::supervise::Outcome;
 use relive_session::mpi::JobTrace;
 use relive_store::failure::describe_process;
 use relive_timeline::messages::{Buffers, Messages, Origin, Source};
-use relive_trace::layout::MPI_BUFFERS_SINCE;
 use relive_trace::recording::Recording;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -125,7 +124,7 @@ impl Start<'_> {
         last.mpi_function = Some(own.calls[call].name);
         chain.end = End::Message;
         let manifest = &self.ranks.trace.manifests()[rank as usize];
-        if manifest.environment_recorded && manifest.format < MPI_BUFFERS_SINCE {
+        if manifest.environment_recorded && manifest.quirks().lacks_mpi_buffers {
             bail!("an earlier release has recorded this trace without its datatypes; record it again");
         }
         let mut buffers = BTreeMap::from([(rank, self.ranks.buffers(rank)?)]);

@@ -19,7 +19,6 @@ use relive_store::saved_files::ImageFiles;
 use relive_store::solution::{Solution, Unusable};
 use relive_trace::control::flag;
 use relive_trace::derived::DerivedOrder;
-use relive_trace::layout::ALL_SAVED_SINCE;
 use relive_trace::recording::Recording;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -166,7 +165,9 @@ impl Replayer {
         let rebuilt = binaries::choose(folder, manifest, packed.as_ref(), &mut images, allow)?;
         let first = images.opened_by(|image| image == 0).next();
         let program = match (first, &manifest.start) {
-            (Some(file), Some(_)) if manifest.format >= ALL_SAVED_SINCE || images.replacement(file).is_some() => {
+            (Some(file), Some(_))
+                if !manifest.quirks().saves_only_changed_files || images.replacement(file).is_some() =>
+            {
                 file.path.clone()
             }
             (_, Some(start)) if packed.is_some() => start.name.as_path().to_owned(),

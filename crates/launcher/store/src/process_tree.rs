@@ -6,7 +6,7 @@
 
 use relive_processes::launch::supervise::Outcome;
 use relive_trace::compressed::Contents;
-use relive_trace::layout::{CUT_OFF_SINCE, NONE, stop};
+use relive_trace::layout::{NONE, stop};
 use relive_trace::manifest::CutOff;
 use relive_trace::record::{Record, Storage};
 use relive_trace::recording::{End, Process, Recording, inputs_name};
@@ -128,7 +128,7 @@ pub fn members(recording: &Recording, folder: &Path) -> Vec<Member> {
 /// Returns the processes that were still running when the recording in `folder` ended.
 pub fn cut_off(recording: &Recording, folder: &Path) -> Vec<CutOff> {
     let manifest = &recording.manifest;
-    if manifest.format >= CUT_OFF_SINCE || !manifest.environment_recorded || manifest.outcome.is_none() {
+    if !manifest.quirks().lacks_cut_off || !manifest.environment_recorded || manifest.outcome.is_none() {
         return manifest.cut_off.clone();
     }
     // An older trace shows only that a process has no end, and that no parent waited for one.

@@ -7,7 +7,7 @@ mod reading;
 
 use crate::cutting::{self, CutError, Image, SnapshotFile, read_head};
 use relive_processes::private_folder;
-use relive_trace::layout::{RING_CHECKSUMS_SINCE, WINDOW_BYTES, stop};
+use relive_trace::layout::{WINDOW_BYTES, stop};
 use relive_trace::manifest::{Manifest, State};
 use relive_trace::opened::OPENED;
 use relive_trace::recording::End;
@@ -287,7 +287,7 @@ impl Ring {
         target: &Path,
     ) -> Result<Option<Gap>, CutError> {
         manifest.ended_ms = manifest.ended_ms.or(ended_ms);
-        if manifest.format >= RING_CHECKSUMS_SINCE {
+        if !manifest.quirks().lacks_ring_checksums {
             self.numbered("p", ".snapshot").iter().try_for_each(|(_, path)| cutting::verify(path))?;
         }
         let mut cuts = self.cuts()?;

@@ -12,7 +12,7 @@ pub(crate) use executable::describe_program;
 use crate::file_store::are_equal;
 use crate::pack::recorded_files;
 use relive_processes::binary_id;
-use relive_trace::layout::{ALL_SAVED_SINCE, NONE};
+use relive_trace::layout::NONE;
 use relive_trace::manifest::{Binary, Manifest};
 use relive_trace::opened::{self, FOUND_ONLY, OPENED, OpenedFile};
 use relive_trace::recording::Recording;
@@ -229,7 +229,7 @@ impl ImageFiles {
     /// Returns what each image found during the recording, and where it is now. A rebuilt program may need other
     /// libraries too. The launcher starts the image `started`.
     pub fn entries(&self, recording: &Recording, is_rebuilt: bool, started: u32) -> Vec<Entry> {
-        let has_all = recording.manifest.format >= ALL_SAVED_SINCE;
+        let has_all = !recording.manifest.quirks().saves_only_changed_files;
         let mut sources = BTreeMap::new();
         let mut entries = Vec::new();
         for (&image, files) in &self.files {

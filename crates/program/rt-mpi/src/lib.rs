@@ -68,7 +68,6 @@ use relive_rt::state::control::{self, Mode};
 use relive_rt::state::thread::{self, Local, Thread};
 use relive_trace::control::rank::option;
 use relive_trace::control::{TurnSlot, flag};
-use relive_trace::layout::{ALL_OPENMP_ATOMICS_SINCE, HYBRID_RANKS_SINCE};
 
 /// What this process does with MPI calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,25 +139,26 @@ fn start(hooks: &'static Hooks) {
         Interest::Actions.declare();
     }
     guide::begin_process();
-    IS_HYBRID_FORMAT.store(job_is_at_least(HYBRID_RANKS_SINCE, option::BEFORE_HYBRID), Ordering::Relaxed);
-    let orders_all = job_is_at_least(ALL_OPENMP_ATOMICS_SINCE, option::BEFORE_ALL_OPENMP_ATOMICS);
+    IS_HYBRID_FORMAT
+        .store(job_has_feature(control::quirks().lacks_hybrid_ranks, option::BEFORE_HYBRID), Ordering::Relaxed);
+    let orders_all = job_has_feature(control::quirks().orders_fewer_openmp_atomics, option::BEFORE_ALL_OPENMP_ATOMICS);
     ORDERS_ALL_ATOMICS.store(orders_all, Ordering::Relaxed);
     processors::start();
     interpose::start();
 }
 
-/// Whether the job was recorded in the format `since` or later. The launcher sets `older` if its own trace was not.
-fn job_is_at_least(since: u32, older: u32) -> bool {
+/// Whether the job was recorded with a feature of newer formats. The launcher sets `older` if its own trace was not.
+fn job_has_feature(format_lacks_it: bool, older: u32) -> bool {
     let is_new = !library::has_option(older);
     // A derived trace behaves like its order trace, which may be older.
-    let is_stored = control::has_flag(flag::GUIDED) && control::format_is_at_least(since);
+    let is_stored = control::has_flag(flag::GUIDED) && !format_lacks_it;
     if is_stored { contained::exchange_flag(is_new) } else { is_new }
 }
 
 static IS_HYBRID_FORMAT: AtomicBool = AtomicBool::new(false);
 static ORDERS_ALL_ATOMICS: AtomicBool = AtomicBool::new(false);
 
-/// Whether the job was recorded in format [`ALL_OPENMP_ATOMICS_SINCE`] or later.
+/// Whether the job was recorded without [`relive_trace::Quirks::orders_fewer_openmp_atomics`].
 fn orders_all_atomics() -> bool {
     ORDERS_ALL_ATOMICS.load(Ordering::Relaxed)
 }
@@ -169,7 +169,7 @@ fn checks_complete_requests() -> bool {
     !library::has_option(option::BEFORE_COMPLETE_REQUESTS)
 }
 
-/// Whether the job was recorded in format [`HYBRID_RANKS_SINCE`] or later.
+/// Whether the job was recorded without [`relive_trace::Quirks::lacks_hybrid_ranks`].
 fn is_hybrid_format() -> bool {
     IS_HYBRID_FORMAT.load(Ordering::Relaxed)
 }

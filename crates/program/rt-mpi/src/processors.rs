@@ -9,7 +9,6 @@ use relive_rt::state::{control, opaque};
 use relive_sys::interpose::stubs::{self, Entered};
 use relive_trace::control::flag;
 use relive_trace::control::rank::{MASK_BYTES, Processors};
-use relive_trace::layout::MPI_BUFFERS_SINCE;
 
 const SC_NPROCESSORS_CONF: i32 = 83;
 const SC_NPROCESSORS_ONLN: i32 = 84;
@@ -29,7 +28,7 @@ fn shown() -> &'static Processors {
 
 /// Makes a derived trace keep what its replay must show.
 pub(super) fn start() {
-    if !control::has_flag(flag::GUIDED) || !control::format_is_at_least(MPI_BUFFERS_SINCE) {
+    if !control::has_flag(flag::GUIDED) || control::quirks().lacks_mpi_buffers {
         return;
     }
     let Processors { online, configured, recorded_mask, real_mask } = shown();

@@ -12,7 +12,6 @@ use core::sync::atomic::{AtomicU64, Ordering};
 use relive_eventlog::regions::{BYTES, Item, Peers, Region};
 use relive_mpi_table::{Argument, Class};
 use relive_rt::state::control;
-use relive_trace::layout::MPI_BUFFERS_SINCE;
 
 /// The datatypes that one thread has defined in the trace since the program last freed one.
 #[derive(Debug, Default)]
@@ -28,7 +27,7 @@ pub(super) struct StoredTypes {
 /// The call must have succeeded.
 #[inline(always)]
 pub(super) unsafe fn exchange(call: &mut Call<'_>) {
-    if !role().is_contained() || !control::format_is_at_least(MPI_BUFFERS_SINCE) {
+    if !role().is_contained() || control::quirks().lacks_mpi_buffers {
         return;
     }
     let target = call.target;

@@ -15,7 +15,6 @@ use relive_mpi_table::{Buffer, Class};
 use relive_rt::state::{control, log};
 use relive_sys::sync::lock::Lock;
 use relive_trace::control::rank::{likely, option};
-use relive_trace::layout::SENT_DATA_SINCE;
 use relive_trace::mpi::mix;
 
 /// The offset from the buffer's address (8 bytes), the length (4), the checksum (4), the most words (1) and flags (1).
@@ -75,7 +74,7 @@ static PERSISTENT: Lock<BTreeMap<usize, Vec<Span>>> = Lock::new(BTreeMap::new())
 
 #[inline]
 fn is_checked() -> bool {
-    role().is_contained() && control::format_is_at_least(SENT_DATA_SINCE)
+    role().is_contained() && !control::quirks().lacks_sent_data_checks
 }
 
 /// Before a call: checks the buffers of the persistent requests that it starts, and forgets one that it frees.

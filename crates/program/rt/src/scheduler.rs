@@ -47,7 +47,6 @@ use relive_dbi::{Context, Progress};
 use relive_order::Kind;
 use relive_syscall_table::Before;
 use relive_trace::control::debugger::ThreadView;
-use relive_trace::layout::SHARED_READS_SINCE;
 use relive_trace::schedule::Position;
 
 pub(crate) use blocking::may_wait;
@@ -258,7 +257,7 @@ pub fn unrepeatable_code_begins() {
 /// in a replay.
 pub fn unwinder_returns() {
     let Some(thread) = crate::state::thread::current_if_known().filter(|thread| thread.serial.is_on()) else { return };
-    if control::format_is_at_least(relive_trace::layout::UNWINDER_ANCHORS_SINCE) {
+    if !control::quirks().lacks_unwinder_anchors {
         thread.serial.anchor();
         if follows_schedule() {
             replaying::set_budget(&thread.serial);
@@ -309,5 +308,5 @@ fn natively<F: FnOnce()>(work: F) {
 /// Whether each instruction must run at its own address, for the gdb server's breakpoints or for the holds of a search.
 /// Ordered instructions then become traps, and the translator makes a jump of each.
 pub(crate) fn needs_own_addresses() -> bool {
-    control::is_debugged() || holds::are_followed() && control::format_is_at_least(SHARED_READS_SINCE)
+    control::is_debugged() || holds::are_followed() && !control::quirks().has_exclusive_atomics
 }

@@ -41,7 +41,7 @@ use relive_patch::syscalls::program_call;
 use relive_sys::abi::cpuid::Leaf;
 use relive_sys::linux::syscall::number::EXECVE;
 use relive_sys::linux::{signal, syscall, syscall_dispatch};
-use relive_trace::layout::{KERNEL_RULES_SINCE, end};
+use relive_trace::layout::end;
 use task::{Place, Start, Task};
 
 /// Indices in [`Context::general`].
@@ -141,9 +141,9 @@ fn is_replay() -> bool {
     control::process_mode() != Mode::Record
 }
 
-/// Whether the trace has the emulation of [`KERNEL_RULES_SINCE`].
+/// Whether the trace was recorded without [`relive_trace::Quirks::simplifies_kernel_rules`].
 fn follows_kernel_rules() -> bool {
-    control::format_is_at_least(KERNEL_RULES_SINCE)
+    !control::quirks().simplifies_kernel_rules
 }
 
 /// The result of `find` in the recording, which is stored as that of the call `number`.

@@ -24,74 +24,8 @@ use core::mem::offset_of;
 pub const FILE_MAGIC: [u8; 8] = *b"RELIVE\x1a\x01";
 /// The version of all formats that this crate stores. Any change to one of them increments it.
 pub const FORMAT_VERSION: u32 = 19;
-/// The first version in which the program can block, ignore and handle the signals that the runtime reserves, and a
-/// signal that a thread causes is handled before the call returns.
-pub const MASKS_SINCE: u32 = 16;
-/// The first version whose data files name the signal that ended their process ([`fatal`]).
-pub const CRASHES_SINCE: u32 = 16;
-/// The first version in which a `vfork` child shares its parent's memory, and is recorded in its parent's stream.
-pub const VFORK_SINCE: u32 = 16;
-/// The first version whose manifest names the processes that outlived the first one.
-pub const CUT_OFF_SINCE: u32 = 16;
-/// The first version in which a thread of `pthread_create` starts with its callee-saved registers cleared.
-pub const CLEARED_REGISTERS_SINCE: u32 = 17;
-/// The first version whose programs use glibc's allocator.
-pub const GLIBC_HEAP_SINCE: u32 = 17;
-/// The first version that saves all binaries, and lists each image's working directory before its files.
-pub const ALL_SAVED_SINCE: u32 = 17;
-/// The first format whose check hashes cover the call sites of `pthread_mutex_lock`.
-pub const CALL_SITES_SINCE: u32 = 17;
-/// The first version that records a `clone` with no flag but `SIGCHLD` as a fork.
-pub const CLONE_AS_FORK_SINCE: u32 = 17;
-/// The first version in which `pthread_getcpuclockid` is an event.
-pub const CPU_CLOCKS_SINCE: u32 = 17;
-/// The first version that turns off the leak check of `AddressSanitizer`, records its code at the start of a thread,
-/// and makes no lookups in its calls.
-pub const SANITIZERS_SINCE: u32 = 17;
-/// The first version that checks what an MPI rank sends and prints, and leaves out the padding of `long double`.
-pub const SENT_DATA_SINCE: u32 = 17;
-/// The first version whose MPI ranks order OpenMP, log `rdtsc`, store windows and initialise hwloc before MPI.
-pub const HYBRID_RANKS_SINCE: u32 = 17;
-/// The first version whose syscall level hands over PI futexes, walks robust lists at `execve`, and follows the kernel
-/// in `clone` and in signal frames.
-pub const KERNEL_RULES_SINCE: u32 = 18;
-/// The first version whose MPI ranks order `omp atomic write`, and atomic constructs in every library.
-pub const ALL_OPENMP_ATOMICS_SINCE: u32 = 18;
-/// The first version that stores whole pages of a mapped file, and leaves out the holes of a sparse one.
-pub const WHOLE_PAGES_SINCE: u32 = 18;
-/// The first version that leaves room for a raised stack limit.
-pub const GROWING_STACK_SINCE: u32 = 18;
-/// The first version in which `aio_cancel` cancels requests that have not begun.
-pub const AIO_CANCEL_SINCE: u32 = 18;
-/// The first version that records `lsl` and the state components in use of `xgetbv`, and can hide processor features.
-pub const PROCESSOR_STATE_SINCE: u32 = 18;
-/// The first version in which the words that the runtime keeps in thread-local storage and in a used mutex are
-/// never zero.
-pub const MARKED_WORDS_SINCE: u32 = 18;
-/// The first version whose MPI ranks check the buffers of a request that is complete at once when they create it.
-pub const COMPLETE_REQUESTS_SINCE: u32 = 18;
-/// The first version whose hashes of a rank's output keep the blanks between fields.
-pub const OUTPUT_FIELDS_SINCE: u32 = 18;
-/// The first version whose writes have checksums although variables are redacted.
-pub const REDACTED_CHECKSUMS_SINCE: u32 = 18;
-/// The first version in which every `futex` call of the program inside `pthread_create` is an anchor.
-pub const WAITS_IN_CREATION_SINCE: u32 = 18;
-/// The first version whose atomics level lets threads read a cache line concurrently, and patches every listed access.
-pub const SHARED_READS_SINCE: u32 = 18;
-/// The first version that stores the dependencies of calls on one of glibc's arenas, and of condition variables.
-pub const EXACT_DEPENDENCIES_SINCE: u32 = 18;
-/// The first version whose syscall level has marks and snapshots, and whose long files are compressed.
-pub const MARKS_SINCE: u32 = 18;
-/// A self-contained rank stores the members of its communicators, and where each call's buffers lie.
-pub const MPI_BUFFERS_SINCE: u32 = 18;
-/// The first version in which `_Unwind_Backtrace` makes an anchor for each frame that it shows, and one at its end.
-pub const UNWINDER_ANCHORS_SINCE: u32 = 18;
-/// The first version whose ring has checksums of its snapshots.
-pub const RING_CHECKSUMS_SINCE: u32 = 19;
-/// The first version that stores how far a failed `madvise` has got.
-pub const PARTIAL_ADVICE_SINCE: u32 = 19;
 /// The versions that can be read: the released ones, and the current one. Version 16 added MPI logs, the library level
-/// and schedules. The `*_SINCE` constants describe the other changes.
+/// and schedules. [`crate::Quirks`] describes the other changes.
 pub const READABLE: [u32; 5] = [14, 16, 17, 18, FORMAT_VERSION];
 /// Unit of mapping and of growth, in bytes. A chunk never crosses a multiple of it.
 pub const WINDOW_BYTES: u64 = 1 << 20;

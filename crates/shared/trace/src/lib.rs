@@ -1,6 +1,7 @@
 //! The trace format, and the structures that the launcher and the runtime share.
 //!
 //! - [`layout`]: the layout of a data file and its chunks.
+//! - [`Quirks`]: what old formats do differently.
 //! - [`record`]: the byte code inside a chunk: encoder and decoder.
 //! - [`control`]: the control block, shared by the launcher and the recorded processes.
 //! - [`crate::fd_passing`]: requests for descriptors, from a process that has changed its user.
@@ -55,6 +56,7 @@ pub mod pattern;
 pub mod plan;
 #[cfg(feature = "std")]
 pub mod plan_builder;
+mod quirks;
 pub mod races;
 #[cfg(feature = "std")]
 pub mod reader;
@@ -73,5 +75,6 @@ pub mod stream;
 #[cfg(feature = "std")]
 pub mod writer;
 
+pub use quirks::Quirks;
 #[cfg(feature = "std")]
 pub use relive_spool as spool;

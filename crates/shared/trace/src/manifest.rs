@@ -9,6 +9,7 @@ mod syscall_level;
 pub use syscall_level::SyscallLevel;
 mod text;
 
+use crate::Quirks;
 use crate::error::{Fault, Problem, ReadError};
 use crate::layout::{FORMAT_VERSION, READABLE};
 use serde::de::DeserializeOwned;
@@ -369,6 +370,11 @@ pub(crate) fn parse_versioned<T: DeserializeOwned>(bytes: &[u8], name: &Path) ->
 }
 
 impl Manifest {
+    /// What the trace's format does differently from the current one.
+    pub fn quirks(&self) -> Quirks {
+        Quirks::of(self.format)
+    }
+
     /// Creates the unfinished manifest for a new recording of `program`.
     pub fn new(relive: &str, program: Binary, command: Vec<Text>, folder: Text) -> Self {
         Self {

@@ -15,12 +15,12 @@ use crate::error::{Fault, Problem, ReadError};
 use crate::layout::fatal::CrashState;
 use crate::layout::fatal::{self, FatalSignal};
 use crate::layout::{
-    CHUNK_HEADER_BYTES, CHUNK_MAGIC, CHUNK_SIZES, CRASHES_SINCE, ChunkHeader, FILE_HEADER_BYTES, FILE_MAGIC,
-    FileHeader, MPI_LOG, READABLE, SCHEDULE_LOG, WINDOW_BYTES, end, stop,
+    CHUNK_HEADER_BYTES, CHUNK_MAGIC, CHUNK_SIZES, ChunkHeader, FILE_HEADER_BYTES, FILE_MAGIC, FileHeader, MPI_LOG,
+    READABLE, SCHEDULE_LOG, WINDOW_BYTES, end, stop,
 };
 use crate::mpi::Log;
-use crate::schedule;
 use crate::stream::ThreadStream;
+use crate::{Quirks, schedule};
 use relive_spool::Writer;
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -287,7 +287,8 @@ fn check_shape(header: &ChunkHeader) -> Result<usize, Fault> {
 /// Reads the fatal signal from the header page. Also returns the offset from which the page must be zero.
 fn fatal_signal(header: &FileHeader, page: &[u8]) -> Located<(Option<FatalSignal>, usize)> {
     const SIGNAL_MAX: u32 = 64;
-    let stored = if header.version >= CRASHES_SINCE { read_fatal_signal(&page[fatal::OFFSET..]) } else { None };
+    let quirks = Quirks::of(header.version);
+    let stored = if quirks.lacks_fatal_signal { None } else { read_fatal_signal(&page[fatal::OFFSET..]) };
     let Some(found) = stored else { return Ok((None, fatal::OFFSET)) };
     if found.signal > SIGNAL_MAX {
         return Err((fatal::OFFSET as u64, field("fatal signal", found.signal).into()));
@@ -296,7 +297,7 @@ fn fatal_signal(header: &FileHeader, page: &[u8]) -> Located<(Option<FatalSignal
         // The runtime writes the number after the other fields, and a kill can come in between.
         return Ok((None, fatal::STATE_OFFSET));
     }
-    let state_bytes = if header.version >= fatal::STATE_SINCE { size_of::<CrashState>() } else { 0 };
+    let state_bytes = if quirks.lacks_crash_state { 0 } else { size_of::<CrashState>() };
     Ok((Some(found), fatal::STATE_OFFSET + state_bytes))
 }
 

@@ -3,7 +3,7 @@
 //! A race analysis of such a recording says nothing about the rest of the run, so its verdict is never "no data races".
 
 use relive_race_reports::raw::{BrokenOff, RawReport, RawUnobserved};
-use relive_trace::layout::{CUT_OFF_SINCE, stop};
+use relive_trace::layout::stop;
 use relive_trace::manifest::State;
 use relive_trace::recording::{End, Recording};
 
@@ -11,7 +11,7 @@ use relive_trace::recording::{End, Recording};
 pub fn broken_off(recording: &Recording) -> Option<BrokenOff> {
     let stops = recording.processes().filter_map(|process| match process.end {
         // Such a cut lies after the end of the first process.
-        End::Stopped { reason: stop::CLOSED, .. } if recording.manifest.format >= CUT_OFF_SINCE => None,
+        End::Stopped { reason: stop::CLOSED, .. } if !recording.manifest.quirks().lacks_cut_off => None,
         End::Stopped { reason, clock } => Some((clock, reason)),
         _ => None,
     });
@@ -20,7 +20,7 @@ pub fn broken_off(recording: &Recording) -> Option<BrokenOff> {
     let manifest = &recording.manifest;
     // An older trace does not distinguish a lost process from one that was killed at its start.
     let has_empty_file = || manifest.files.iter().any(|file| recording.process(file.process).is_none());
-    let lacks_process = manifest.lost_processes > 0 || manifest.format < CUT_OFF_SINCE && has_empty_file();
+    let lacks_process = manifest.lost_processes > 0 || manifest.quirks().lacks_cut_off && has_empty_file();
     let why = match first.map(|(_, reason)| reason) {
         Some(stop::LIMIT) => return None,
         Some(stop::NO_SPACE) => "the disk was full",

@@ -11,7 +11,6 @@ use relive_languages::Language;
 use relive_processes::maps::Mapping;
 use relive_session::replay::Replayer;
 use relive_trace::control::debugger::history::{HEAP_FUNCTIONS, HeapFunction};
-use relive_trace::layout::GLIBC_HEAP_SINCE;
 use std::fs::File;
 use std::ops::Range;
 
@@ -31,7 +30,7 @@ impl Layout {
         let language = Language::of_modules(&code).map(|(language, _)| language);
         let mut layout = Self { mappings, language, unwinder: Unwinder::new(code.clone()), code, heap_functions: None };
         let manifest = &replayer.recording().manifest;
-        if manifest.format >= GLIBC_HEAP_SINCE && manifest.mpi.is_none() {
+        if !manifest.quirks().uses_own_heap && manifest.mpi.is_none() {
             layout.heap_functions = layout.find_heap_functions();
         }
         layout

@@ -11,8 +11,9 @@ pub(crate) use keeper::Keeper;
 use super::member::{LAUNCHER_PREFIXES, has_prefix};
 use relive_processes::launch;
 use relive_sys::linux::syscall::{file_limit, file_stat};
+use relive_trace::Quirks;
 use relive_trace::control::rank::{FILE_LIMIT_MIN, OUTPUT_BYTES_MAX, Rank};
-use relive_trace::layout::{FORMAT_VERSION, OUTPUT_FIELDS_SINCE};
+use relive_trace::layout::FORMAT_VERSION;
 use relive_trace::mpi::mix;
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::collections::{BTreeSet, HashMap};
@@ -172,7 +173,7 @@ fn remove_matched(lines: &mut Vec<usize>, hash_of: impl Fn(usize) -> u32, others
 /// The words that belong to one launch: the host's name, and values of the launcher's variables such as a job's id.
 struct Varying {
     words: BTreeSet<Vec<u8>>,
-    /// The trace is older than [`OUTPUT_FIELDS_SINCE`].
+    /// See [`Quirks::ignores_output_blanks`].
     ignores_all_blanks: bool,
 }
 
@@ -188,7 +189,7 @@ impl Varying {
                 words.insert(value.into_encoded_bytes());
             }
         }
-        Self { words, ignores_all_blanks: format < OUTPUT_FIELDS_SINCE }
+        Self { words, ignores_all_blanks: Quirks::of(format).ignores_output_blanks }
     }
 
     /// Whether `wanted` are the hashes of an incomplete line with which `line` begins.

@@ -21,7 +21,6 @@ use relive_store::file_store::FileStore;
 use relive_sys::linux::constants;
 use relive_trace::control::rank::option;
 use relive_trace::control::{flag, mode};
-use relive_trace::layout::{ALL_OPENMP_ATOMICS_SINCE, COMPLETE_REQUESTS_SINCE, HYBRID_RANKS_SINCE, SENT_DATA_SINCE};
 use relive_trace::manifest::{Level, Manifest, Text};
 use relive_trace::mpi::Log;
 use relive_trace::plan_builder::PlanBuilder;
@@ -73,7 +72,7 @@ impl Replayer {
         configure(&shared, options);
         mpi::processors::install(&self.recording.manifest, &shared.control().rank.processors);
         let checks_output =
-            !self.rebuilt && !self.allow.other_data && self.recording.manifest.format >= SENT_DATA_SINCE;
+            !self.rebuilt && !self.allow.other_data && !self.recording.manifest.quirks().lacks_sent_data_checks;
         let printed = if checks_output { Printed::start(&shared.control().rank)? } else { None };
         let service = Service::start(Arc::clone(&shared), folder.clone(), series, None)?;
         let control = shared.path();
@@ -148,13 +147,14 @@ impl Replayer {
         if self.allow.other_data {
             rank.options.fetch_or(option::ANY_DATA, Relaxed);
         }
-        for (since, older) in [
-            (HYBRID_RANKS_SINCE, option::BEFORE_HYBRID),
-            (SENT_DATA_SINCE, option::CHECKS_PADDING),
-            (COMPLETE_REQUESTS_SINCE, option::BEFORE_COMPLETE_REQUESTS),
-            (ALL_OPENMP_ATOMICS_SINCE, option::BEFORE_ALL_OPENMP_ATOMICS),
+        let quirks = self.recording.manifest.quirks();
+        for (has_quirk, older) in [
+            (quirks.lacks_hybrid_ranks, option::BEFORE_HYBRID),
+            (quirks.lacks_sent_data_checks, option::CHECKS_PADDING),
+            (quirks.skips_complete_requests, option::BEFORE_COMPLETE_REQUESTS),
+            (quirks.orders_fewer_openmp_atomics, option::BEFORE_ALL_OPENMP_ATOMICS),
         ] {
-            if self.recording.manifest.format < since {
+            if has_quirk {
                 rank.options.fetch_or(older, Relaxed);
             }
         }

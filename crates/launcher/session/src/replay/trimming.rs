@@ -89,9 +89,7 @@ impl Replayer {
             return Err(TrimError::OtherLevel(other.index));
         }
         let all = times(recording, 0..recording.thread_count());
-        if recording.manifest.format < relive_trace::layout::MARKS_SINCE
-            || all.is_empty() && recording.manifest.chaos.is_some()
-        {
+        if recording.manifest.quirks().lacks_marks || all.is_empty() && recording.manifest.chaos.is_some() {
             return Err(TrimError::NoMarks);
         }
         let mut latest =

@@ -18,7 +18,6 @@ use relive_sys::linux::constants::F_GETFL;
 use relive_sys::linux::constants::errno::EAGAIN;
 use relive_sys::linux::constants::errno::{EBADF, EINVAL, EIO};
 use relive_sys::linux::syscall::number::{FCNTL, FDATASYNC, FSYNC, PREAD64, PWRITE64, READ, WRITE};
-use relive_trace::layout::AIO_CANCEL_SINCE;
 
 declare! {
     real_error = c"aio_error", fn(block: *const Aiocb) -> c_int;
@@ -254,7 +253,7 @@ unsafe fn cancel(fd: c_int, block: *mut Aiocb) -> c_int {
         return errno_result(EBADF);
     }
     let is_meant = |job: &Job| job.queue == Some(fd) && (block.is_null() || job.block == block.addr());
-    let cancels = control::format_is_at_least(AIO_CANCEL_SINCE);
+    let cancels = !control::quirks().never_cancels_aio;
     // SAFETY: the pointer is null or a live block that the program passed.
     if cancels && unsafe { block.as_ref() }.is_some_and(|block| block.fd != fd) {
         return errno_result(EINVAL);

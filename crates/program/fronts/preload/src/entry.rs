@@ -22,7 +22,6 @@ use relive_sys::interpose::trampoline::Frame;
 use relive_sys::interpose::{hide_segments, runtime_stack};
 use relive_sys::linux::syscall_dispatch;
 use relive_sys::{detour, front, trampoline};
-use relive_trace::layout::MARKED_WORDS_SINCE;
 
 type Strings = *const *const c_char;
 
@@ -87,7 +86,7 @@ unsafe fn start_up(arguments: &[*const core::ffi::c_char], strings: Strings) {
     if handover.is_some_and(|handover| unsafe { (*handover).needs_replay }) {
         lifecycle::exit_unless_replayed();
     }
-    if control::has_environment() && !control::format_is_at_least(MARKED_WORDS_SINCE) {
+    if control::has_environment() && control::quirks().has_unmarked_words {
         tls::mark_only_header();
     }
     let translate = dbi::is_wanted(&found);

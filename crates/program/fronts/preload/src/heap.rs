@@ -15,7 +15,6 @@ use relive_rt::{Mode, mode};
 use relive_sys::image::exports::Exports;
 use relive_sys::image::real_symbol::next_symbol;
 use relive_trace::control::flag;
-use relive_trace::layout::GLIBC_HEAP_SINCE;
 
 /// Patches libc's heap functions.
 ///
@@ -25,7 +24,7 @@ pub(crate) unsafe fn take_over(environment: *const *const c_char) {
     let libc = module::find(next_symbol(c"gnu_get_libc_version", None));
     // The MPI library does not run in the replay of a self-contained trace. Code that shares state with it then frees
     // other blocks, which in glibc's heap would be other events.
-    if control::format_is_at_least(GLIBC_HEAP_SINCE) && !control::has_flag(flag::MPI) {
+    if !control::quirks().uses_own_heap && !control::has_flag(flag::MPI) {
         // SAFETY: guaranteed by the caller.
         let tunables = unsafe { variable(environment, "GLIBC_TUNABLES") }.map_or(&[][..], CStr::to_bytes);
         // SAFETY: as above.

@@ -10,7 +10,6 @@ use relive_patch::syscalls;
 use relive_rt::state::{control, log};
 use relive_rt::{Mode, mode};
 use relive_sys::front;
-use relive_trace::layout::SANITIZERS_SINCE;
 
 static IS_OFF: AtomicBool = AtomicBool::new(false);
 
@@ -28,7 +27,7 @@ pub(crate) unsafe fn start(environment: *const *const c_char) {
             .split(|byte| b": ,".contains(byte))
             .any(|option| matches!(option, b"detect_leaks=1" | b"detect_leaks=true"))
     };
-    if !control::format_is_at_least(SANITIZERS_SINCE) || asks("ASAN_OPTIONS") || asks("LSAN_OPTIONS") {
+    if control::quirks().ignores_sanitizers || asks("ASAN_OPTIONS") || asks("LSAN_OPTIONS") {
         return;
     }
     IS_OFF.store(true, Relaxed);

@@ -20,13 +20,12 @@ use relive_rt::gate::imposed;
 use relive_rt::gate::operation::Action;
 use relive_rt::gate::steering::steering;
 use relive_rt::gate::{record, replay};
-use relive_rt::state::control::format_is_at_least;
+use relive_rt::state::control::quirks;
 use relive_rt::state::object_clock::{Internal, internal};
 use relive_rt::state::{log, thread};
 use relive_rt::{Mode, mode};
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::constants::AT_ENTRY;
-use relive_trace::layout::SANITIZERS_SINCE;
 
 mod real {
     crate::real::real! {
@@ -170,7 +169,7 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
 /// Whether gcc's `AddressSanitizer` makes the call at `pc`, as it does while it initialises itself. A failed lookup
 /// calls `free`, and that of gcc 11 crashes then.
 fn is_from_sanitizer(pc: usize) -> bool {
-    let is_known = mode() != Mode::Replay || format_is_at_least(SANITIZERS_SINCE);
+    let is_known = mode() != Mode::Replay || !quirks().ignores_sanitizers;
     is_known && module::find(pc).is_some_and(|module| module.file.starts_with(b"libasan.so"))
 }
 

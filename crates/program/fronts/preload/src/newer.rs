@@ -6,19 +6,16 @@
 use crate::cancel::points;
 use crate::real::{Real, errno_result};
 use core::ffi::{CStr, c_int};
-use relive_rt::state::control::format_is_at_least;
+use relive_rt::state::control::quirks;
 use relive_rt::{Mode, mode};
 use relive_sys::image::real_symbol::next_symbol;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::constants::errno::ENOSYS;
 use relive_sys::{detour, trampoline};
 
-/// The first trace format whose recorder knew glibc builds other than 2.36.
-const OTHER_GLIBC_SINCE: u32 = 16;
-
 /// False in the replay of an older trace, which must treat newer functions and layouts as its recorder did.
 pub(crate) fn is_supported_by_trace() -> bool {
-    mode() != Mode::Replay || format_is_at_least(OTHER_GLIBC_SINCE)
+    mode() != Mode::Replay || !quirks().assumes_glibc_2_36
 }
 
 /// Looks a function up at start-up if the minor version of glibc is at least `$minor`. Unlike `in_time!`, this causes

@@ -39,7 +39,6 @@ use relive_sys::linux::signal::{Context, Info, Interrupted, SI_TKILL, is_own_cod
 use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::{FUTEX, RESTART_SYSCALL};
 use relive_sys::trampoline;
-use relive_trace::layout::MASKS_SINCE;
 
 /// One more than the largest signal number.
 pub(crate) const SIGNALS: usize = 65;
@@ -169,7 +168,7 @@ fn register(frame: &mut Frame, context: &Context, wants_altstack: bool, is_progr
         let is_first = altstack::handler_starts(context, address);
         frame.scratch[HANDLER_FLAGS] |= ON_STACK | if is_first { FIRST_ON_ALTSTACK } else { 0 };
         // Frames are nested by address, so a stack above the interrupted one needs a list of its own.
-        if address >= frame.scratch[FRAMES] || !altstack::follows_abandoned_handlers() {
+        if address >= frame.scratch[FRAMES] || control::quirks().misses_abandoned_handlers {
             tls::set::<{ tls::FRAMES }>(0);
         }
     }
@@ -359,7 +358,7 @@ fn recurs_in_replay(info: &Info, thread: &Thread, pc: usize, call: Option<Interr
     const SIGPIPE: u64 = constants::SIGPIPE as u64;
     const SIGXFSZ: u64 = constants::SIGXFSZ as u64;
     let Some(call) =
-        call.filter(|c| c.finished && !control::has_environment() && control::format_is_at_least(MASKS_SINCE))
+        call.filter(|c| c.finished && !control::has_environment() && !control::quirks().drops_reserved_signals)
     else {
         return false;
     };

@@ -27,7 +27,6 @@ use relive_sys::interpose::runtime_stack;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::constants::errno;
 use relive_sys::{front, trampoline};
-use relive_trace::layout::SANITIZERS_SINCE;
 use stack::Choice;
 
 /// Slots of [`Frame::scratch`] during a creation or a join.
@@ -85,7 +84,7 @@ pub(crate) unsafe extern "C" fn before_create(frame: *mut Frame) -> usize {
 /// Whether `real` is another library's `pthread_create` than libc's, and that matters for this trace.
 fn is_wrapper(real: usize) -> bool {
     control::has_environment()
-        && control::format_is_at_least(SANITIZERS_SINCE)
+        && !control::quirks().ignores_sanitizers
         && module::find(real).is_some_and(|module| !module.file.starts_with(b"libc.so"))
 }
 

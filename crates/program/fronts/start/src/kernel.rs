@@ -57,10 +57,8 @@ pub(crate) unsafe fn take_down(passed: &mut Passed) {
 
 /// Hides the vDSO's `getrandom`, so that glibc 2.41 and later make the system call, which is recorded. glibc decides
 /// that before the runtime's constructor runs, and does not fall back if the function fails later.
-pub(crate) fn hide_random(passed: &Passed, trace_version: u32) {
-    /// In older trace formats the program could see the function.
-    const HIDDEN_SINCE: u32 = 16;
-    if let Some(vdso) = find(passed, AT_SYSINFO_EHDR).filter(|_| trace_version >= HIDDEN_SINCE) {
+pub(crate) fn hide_random(passed: &Passed) {
+    if let Some(vdso) = find(passed, AT_SYSINFO_EHDR) {
         // SAFETY: this is the vDSO, where `take_down` has put it; the starter has one thread.
         unsafe { Vdso::at(vdso).hide(b"__vdso_getrandom") };
     }

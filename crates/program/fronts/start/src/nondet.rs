@@ -18,8 +18,9 @@ use relive_sys::linux::constants::SIGILL;
 use relive_sys::linux::signal::{self, Context, Info};
 use relive_sys::linux::syscall::number::MMAP;
 use relive_sys::linux::syscall::{self, syscall6};
+use relive_trace::Quirks;
 use relive_trace::control::{CONTROL_MAGIC, Control, ENV_CONTROL, mode};
-use relive_trace::layout::{FORMAT_VERSION, PROCESSOR_STATE_SINCE};
+use relive_trace::layout::FORMAT_VERSION;
 
 /// The increment of the emulated time-stamp counter per read.
 const TICK: u64 = 1000;
@@ -34,9 +35,10 @@ fn control_block() -> Option<&'static Control> {
 
 static RECORDED_VERSION: AtomicU32 = AtomicU32::new(FORMAT_VERSION);
 
-/// Whether the trace has at least this format version.
-pub(crate) fn format_is_at_least(version: u32) -> bool {
-    RECORDED_VERSION.load(Ordering::Relaxed) >= version
+/// The quirks of the trace's format.
+#[inline(always)]
+pub(crate) fn quirks() -> Quirks {
+    Quirks::of(RECORDED_VERSION.load(Ordering::Relaxed))
 }
 
 /// The scan cache that the session's processes share.
@@ -60,7 +62,9 @@ pub(crate) fn start(passed: &Passed) -> Option<&'static PatchedSites> {
     let control = control?;
     if control.magic == CONTROL_MAGIC {
         RECORDED_VERSION.store(control.recorded_version, Ordering::Relaxed);
-        crate::kernel::hide_random(passed, control.recorded_version);
+        if !quirks().shows_vdso_getrandom {
+            crate::kernel::hide_random(passed);
+        }
     }
     let Some(leaves) = cpuid_table(control) else {
         // SAFETY: the block was just mapped, and no reference to it is kept.
@@ -71,7 +75,7 @@ pub(crate) fn start(passed: &Passed) -> Option<&'static PatchedSites> {
     let places = PatchedSites::own()?;
     // SAFETY: the starter has one thread.
     unsafe { places.set_leaves(leaves) };
-    if !format_is_at_least(PROCESSOR_STATE_SINCE) {
+    if quirks().lacks_processor_state {
         places.leave_lsl_alone();
     }
     nondet::install(SIGILL, 0, on_trap).then_some(places)
@@ -80,7 +84,7 @@ pub(crate) fn start(passed: &Passed) -> Option<&'static PatchedSites> {
 /// The value of `AT_HWCAP2` on the processor that the session's table describes.
 pub(crate) fn hwcap2(value: usize) -> usize {
     match control_block().and_then(cpuid_table) {
-        Some(leaves) if format_is_at_least(PROCESSOR_STATE_SINCE) => restrict_hwcap2(leaves, value),
+        Some(leaves) if !quirks().lacks_processor_state => restrict_hwcap2(leaves, value),
         _ => value,
     }
 }

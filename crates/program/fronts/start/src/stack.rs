@@ -13,7 +13,6 @@ use relive_patch::handover::{AT_HANDOVER, Handover};
 use relive_sys::image::address_map::{RECORDED_AUXV, STACK_END, STACK_MAX};
 use relive_sys::linux::constants;
 use relive_sys::linux::constants::{AT_ENTRY, AT_EXECFN, AT_IGNORE, AT_NULL, AT_PHDR, AT_PHNUM, PAGE, PROT_EXEC};
-use relive_trace::layout::GROWING_STACK_SINCE;
 
 const AT_BASE: usize = 7;
 const AT_PLATFORM: usize = 15;
@@ -29,7 +28,7 @@ const MAP_STACK: usize = 0x2_0000;
 const ENTRIES: usize = 48;
 /// At most this much is mapped in advance. The kernel maps the rest on demand.
 const ADVANCE_BYTES_MAX: usize = 64 << 20;
-/// Before [`GROWING_STACK_SINCE`]: the stack size if the limit is infinite.
+/// With [`relive_trace::Quirks::has_fixed_stack`]: the stack size if the limit is infinite.
 const UNLIMITED_STACK_BYTES: usize = 1 << 30;
 /// The minimum stack space beyond the arguments, however small the limit is.
 const MIN_STACK_BYTES: usize = 128 << 10;
@@ -71,7 +70,7 @@ unsafe fn text<'a>(pointer: *const c_char) -> &'a CStr {
 
 fn map_stack(limit: usize, used: usize, executable: bool) {
     let limit = if limit > isize::MAX as usize { UNLIMITED_STACK_BYTES } else { limit };
-    let grows = nondet::format_is_at_least(GROWING_STACK_SINCE);
+    let grows = !nondet::quirks().has_fixed_stack;
     let limit = if grows { limit.min(ADVANCE_BYTES_MAX) } else { limit };
     let protection = if executable { READ_WRITE | PROT_EXEC } else { READ_WRITE };
     let least = (used + MIN_STACK_BYTES).next_multiple_of(PAGE);

@@ -44,7 +44,7 @@ use relive_sys::linux::syscall_dispatch::{self, SYS_USER_DISPATCH};
 use relive_sys::linux::{maps, syscall};
 use relive_syscall_table::{Call, Effect, Resolved};
 use relive_trace::control::flag;
-use relive_trace::layout::{PROCESSOR_STATE_SINCE, stop};
+use relive_trace::layout::stop;
 use vdso::is_in_vdso;
 
 /// The process id that the program sees: the recorded id when the environment is replayed.
@@ -92,7 +92,7 @@ pub(crate) fn start_inputs(auxiliary: *const [usize; 2], handover: Option<&'stat
     if control::process_mode() == Mode::Replay {
         syscall::forbid_core_dumps();
     }
-    if !control::format_is_at_least(PROCESSOR_STATE_SINCE) {
+    if control::quirks().lacks_processor_state {
         relive_dbi::leave_lsl_alone();
     }
     output::start();

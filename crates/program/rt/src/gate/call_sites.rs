@@ -7,7 +7,7 @@ use crate::state::control::{self, Mode};
 use crate::state::thread;
 use core::cell::Cell;
 use relive_order::CheckHash;
-use relive_trace::layout::{CALL_SITES_SINCE, ChunkHeader};
+use relive_trace::layout::ChunkHeader;
 
 /// What a replayed thread knows beside its hash.
 #[derive(Clone, Copy, Debug)]
@@ -57,7 +57,7 @@ fn at_event(sites: &Cell<Sites>, events: u64, now: CheckHash) -> Option<CheckHas
 
 /// Whether a replayed thread agrees with the hash that was `recorded` at its last event.
 pub(super) fn agrees(replay: &super::replay::Replay, recorded: CheckHash) -> bool {
-    let are_checked = holds::is_attempt() && control::format_is_at_least(CALL_SITES_SINCE);
+    let are_checked = holds::is_attempt() && !control::quirks().lacks_call_sites;
     match at_event(&replay.sites, replay.events(), replay.hash.get()) {
         Some(hash) if are_checked => hash == recorded,
         _ => replay.hash.get().has_kinds_of(recorded),

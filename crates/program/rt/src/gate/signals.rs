@@ -10,9 +10,6 @@ mod snapshot;
 use crate::state::control::{self, Mode};
 use crate::state::thread;
 
-/// The first format in which the return of a call that sends or unblocks signals counts as a call.
-const COUNTED_RETURN_SINCE: u32 = 18;
-
 /// Runs the handlers that are due when a call that sends or unblocks signals returns.
 pub fn deliver_before_return() {
     let Some(thread) = thread::current_if_known() else { return };
@@ -21,7 +18,7 @@ pub fn deliver_before_return() {
         Mode::Replay => replay::deliver_due(),
         Mode::Off => return,
     }
-    if !control::format_is_at_least(COUNTED_RETURN_SINCE) {
+    if control::quirks().has_uncounted_returns {
         return;
     }
     // A signal that comes later waits for the next operation. Only this count keeps a replay from running it here.

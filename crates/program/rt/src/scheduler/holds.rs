@@ -16,7 +16,6 @@ use relive_dbi::{Context, MemoryOperand};
 use relive_order::Kind;
 use relive_sys::sync::lock::Lock;
 use relive_trace::control::search::{Access, Hold, LOGGED_KINDS, Logged, SITES_MAX, Search, THREAD_LOGS, Until, mode};
-use relive_trace::layout::SHARED_READS_SINCE;
 
 /// The most threads that are held at a time. A further one does not wait.
 const HELD_MAX: usize = 64;
@@ -85,10 +84,10 @@ pub(super) fn is_site(address: u64) -> bool {
     search().sites.find(&[address]).is_some() && !is_ordered(address)
 }
 
-/// Whether the instruction is an event of the atomics level, and so has its recorded order anyway. Solutions of released
-/// formats count such instructions.
+/// Whether the instruction is an event of the atomics level, and so has its recorded order anyway. Solutions of
+/// formats before 18 count such instructions.
 fn is_ordered(address: u64) -> bool {
-    control::format_is_at_least(SHARED_READS_SINCE) && relive_patch::atomics::stub_for_trap(address as usize).is_some()
+    !control::quirks().has_exclusive_atomics && relive_patch::atomics::stub_for_trap(address as usize).is_some()
 }
 
 /// Whether [`is_site`] holds for any address.

@@ -6,9 +6,6 @@ use crate::state::thread::Thread;
 use crate::upcalls::Action;
 use relive_sys::linux::syscall::{self, number::MEMBARRIER};
 
-/// The first format in which a barrier for other processes ends the caller's run.
-const GLOBAL_BARRIER_YIELDS_SINCE: u32 = 19;
-
 /// The commands that are barriers. The others register a process, ask a question or restart `rseq` sections.
 const GLOBAL: u32 = 1;
 const GLOBAL_EXPEDITED: u32 = 1 << 1;
@@ -24,7 +21,7 @@ pub(super) fn at_syscall(thread: &Thread, number: usize, arguments: &[usize; 6],
     match (arguments[0] as u32, result) {
         // Only its own process can drain a thread's store buffer. A yield puts the caller behind each thread that was
         // preempted with one, and that drains when its thread runs again.
-        (GLOBAL | GLOBAL_EXPEDITED, None) if control::format_is_at_least(GLOBAL_BARRIER_YIELDS_SINCE) => end_run(),
+        (GLOBAL | GLOBAL_EXPEDITED, None) if !control::quirks().runs_past_global_barriers => end_run(),
         (GLOBAL | GLOBAL_EXPEDITED | PRIVATE_EXPEDITED | PRIVATE_EXPEDITED_SYNC_CORE, Some(0)) => {
             Action::FencesAllThreads.report();
         }

@@ -17,6 +17,7 @@ use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::identity::Identity;
 use relive_sys::linux::{procfs, syscall};
 use relive_sys::sync::fence;
+use relive_trace::Quirks;
 use relive_trace::control::timeout::Timeout;
 use relive_trace::control::{CONTROL_MAGIC, Control, IN_USE, ProcessSlot, TurnSlot, flag, mode};
 use relive_trace::layout::FORMAT_VERSION;
@@ -158,10 +159,10 @@ pub fn has_flag(bit: u32) -> bool {
     control_block().flags & bit != 0
 }
 
-/// Whether the trace has format `version` or later. A replay must behave like the runtime that made the recording.
-#[inline]
-pub fn format_is_at_least(version: u32) -> bool {
-    control_block().recorded_version >= version
+/// The quirks of the trace's format. A replay must behave like the runtime that made the recording.
+#[inline(always)]
+pub fn quirks() -> Quirks {
+    Quirks::of(control_block().recorded_version)
 }
 
 /// Takes the next unused thread index of a recording.

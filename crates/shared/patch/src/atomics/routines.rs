@@ -1,7 +1,7 @@
 //! The routines that a stub calls before and after its instruction. They preserve all registers and flags around a hook.
 //!
 //! A routine writes the same bytes on the program's stack in a recording and in its replay, because the program may
-//! read them later as uninitialised memory. That also keeps a released format tied to the routines that recorded it.
+//! read them later as uninitialised memory. So these bytes belong to the trace format, and old formats keep their routines.
 
 use crate::rewrite::saved_regs::{self, Handler, SavedRegisters};
 use core::arch::global_asm;

@@ -90,11 +90,11 @@ pub mod option {
     pub const FAILS_IN_CALL: u32 = 4;
     /// The order trace is older than format 17, so its checksums cover the padding of `long double`.
     pub const CHECKS_PADDING: u32 = 8;
-    /// The trace that is followed or replayed is older than [`crate::layout::HYBRID_RANKS_SINCE`].
+    /// The trace that is followed or replayed has [`crate::Quirks::lacks_hybrid_ranks`].
     pub const BEFORE_HYBRID: u32 = 16;
-    /// It is older than [`crate::layout::COMPLETE_REQUESTS_SINCE`].
+    /// It has [`crate::Quirks::skips_complete_requests`].
     pub const BEFORE_COMPLETE_REQUESTS: u32 = 32;
-    /// It is older than [`crate::layout::ALL_OPENMP_ATOMICS_SINCE`].
+    /// It has [`crate::Quirks::orders_fewer_openmp_atomics`].
     pub const BEFORE_ALL_OPENMP_ATOMICS: u32 = 64;
 }
 

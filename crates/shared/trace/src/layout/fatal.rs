@@ -25,9 +25,7 @@ impl FatalSignal {
     }
 }
 
-/// The first format with a [`CrashState`].
-pub const STATE_SINCE: u32 = 17;
-/// Its offset in a data file.
+/// The offset of the [`CrashState`] in a data file.
 pub const STATE_OFFSET: usize = OFFSET + size_of::<FatalSignal>();
 /// Its length.
 pub const STATE_WORDS: usize = 17;

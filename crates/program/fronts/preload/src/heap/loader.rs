@@ -9,7 +9,6 @@ use relive_rt::environment::dispatch::passthrough::with_passthrough;
 use relive_rt::environment::memory::heap;
 use relive_rt::gate::steering::steering;
 use relive_rt::state::control;
-use relive_trace::layout::HYBRID_RANKS_SINCE;
 
 /// The sizes of a thread's table of TLS blocks once it has grown. Outside `dlopen`, all else is a TLS block itself.
 const TLS_TABLE_BYTES: RangeInclusive<usize> = 31 * TLS_ENTRY_BYTES..=256 * TLS_ENTRY_BYTES;
@@ -17,7 +16,7 @@ const TLS_ENTRY_BYTES: usize = 16;
 
 /// Redirects the pointers through which the loader calls libc's allocator.
 pub(crate) fn separate() {
-    if !control::format_is_at_least(HYBRID_RANKS_SINCE) {
+    if control::quirks().lacks_hybrid_ranks {
         return;
     }
     let modules = steering().loaded_modules();

@@ -9,7 +9,6 @@ use relive_rt::state::control;
 use relive_rt::{Mode, mode};
 use relive_sys::linux::constants::SIGCHLD;
 use relive_sys::{detour, front};
-use relive_trace::layout::CLONE_AS_FORK_SINCE;
 
 static REAL: Real = Real::new(c"clone", None);
 crate::real::in_time!(REAL);
@@ -25,7 +24,7 @@ unsafe extern "C" {
 /// Returns the address of the function that gets the call.
 extern "C" fn choose(function: usize, stack: usize, flags: usize, _: usize, _: usize, pc: usize) -> usize {
     let is_fork = flags as u32 == SIGCHLD && function != 0 && stack != 0;
-    if is_fork && mode() != Mode::Off && control::format_is_at_least(CLONE_AS_FORK_SINCE) {
+    if is_fork && mode() != Mode::Off && !control::quirks().refuses_forking_clone {
         return fork_and_call as *const () as usize;
     }
     refuse_clone(pc);

@@ -17,7 +17,6 @@ use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_sys::linux::constants::errno::EINVAL;
 use relive_sys::linux::constants::{self, SIG_DFL, SIG_IGN};
-use relive_trace::layout::MASKS_SINCE;
 
 /// glibc's `struct sigaction`.
 #[derive(Clone, Copy, Debug)]
@@ -120,7 +119,7 @@ fn act(number: c_int, new: Option<&Action>, old: Option<&mut Action>) -> c_int {
 /// Resets the handler to the default, as `SA_RESETHAND` requires.
 pub(super) fn reset(number: c_int) {
     let mut action = Action::new(SIG_DFL, 0);
-    if control::format_is_at_least(MASKS_SINCE) {
+    if !control::quirks().drops_reserved_signals {
         // The kernel resets only the handler.
         act(number, None, Some(&mut action));
         action.handler = SIG_DFL;

@@ -11,7 +11,6 @@ use relive_rt::Mode;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::{control, thread};
 use relive_sys::{detour, front};
-use relive_trace::layout::CPU_CLOCKS_SINCE;
 
 mod real {
     use crate::real::real as declare;
@@ -34,7 +33,7 @@ detour!(
 
 /// An older serial trace has counted the ticks of libc's function, so that must run as the program's own code does.
 unsafe extern "C" fn choose_cpu_clock(_: usize, _: usize, _: usize, _: usize, _: usize, _: usize) -> usize {
-    if control::has_environment() && control::format_is_at_least(CPU_CLOCKS_SINCE) {
+    if control::has_environment() && !control::quirks().lacks_cpu_clock_events {
         recorded_cpu_clock as *const () as usize
     } else {
         real::at::cpu_clock.address()

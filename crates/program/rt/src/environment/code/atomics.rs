@@ -28,7 +28,6 @@ use relive_patch::atomics::{self, Access, Site, Traps, hops};
 use relive_patch::nondet::is_libc;
 use relive_trace::accesses::key;
 use relive_trace::control::{ACCESSES_MAX, flag};
-use relive_trace::layout::SHARED_READS_SINCE;
 
 /// Whether atomic instructions are events in this session.
 pub(crate) fn are_ordered() -> bool {
@@ -48,7 +47,7 @@ pub(crate) unsafe fn patch(range: &Range<usize>, file: &File, offset: usize) {
     let mut known = CodeAnalysis::of(file);
     let Some(code) = known.bytes().get(offset..offset + range.len()) else { return };
     let ordered = ordered(known.bytes(), file.descriptor(), offset..offset + code.len());
-    let is_current = control::format_is_at_least(SHARED_READS_SINCE);
+    let is_current = !control::quirks().has_exclusive_atomics;
     // The additional ordered accesses are part of the cache key.
     let variant = ordered.iter().map(|&at| at as u64).chain([is_current.into()]);
     let find = if is_current { find } else { find_before_18 };

@@ -23,7 +23,6 @@ use relive_sys::linux::constants::{SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
 use relive_sys::linux::signal::{self, Context, Info, bit, restore_default_action};
 use relive_sys::linux::syscall::number::RT_SIGACTION;
 use relive_sys::linux::{syscall, syscall_dispatch};
-use relive_trace::layout::MASKS_SINCE;
 
 const ACTION_WORDS: usize = 4;
 const FLAGS: usize = 1;
@@ -207,7 +206,7 @@ fn install(signal: u32, set: &Action) {
 
 /// A `SIGBUS` must be recorded even if it ends the process.
 fn watch_default(signal: u32, set: &Action) {
-    if signal == SIGBUS && set[0] == SIG_DFL && control::format_is_at_least(MASKS_SINCE) {
+    if signal == SIGBUS && set[0] == SIG_DFL && !control::quirks().drops_reserved_signals {
         install(signal, set);
     }
 }

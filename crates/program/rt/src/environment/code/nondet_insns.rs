@@ -30,7 +30,6 @@ use relive_sys::linux::constants::{PATH_MAX, SIGILL, SIGSEGV};
 use relive_sys::linux::signal::{Context, Info};
 use relive_sys::linux::{maps, syscall};
 use relive_trace::control::{Control, flag};
-use relive_trace::layout::PROCESSOR_STATE_SINCE;
 use relive_trace::record::instruction;
 use relive_trace::script::source;
 
@@ -71,7 +70,7 @@ pub(crate) fn start(handover: Option<&Handover>) {
     let Some(places) = PatchedSites::own() else { return };
     // SAFETY: the process has one thread.
     unsafe { places.set_leaves(leaves) };
-    if !control::format_is_at_least(PROCESSOR_STATE_SINCE) {
+    if control::quirks().lacks_processor_state {
         places.leave_lsl_alone();
     }
     PLACES.store(core::ptr::from_ref(places).cast_mut(), Ordering::Release);
@@ -110,7 +109,7 @@ pub(crate) fn start(handover: Option<&Handover>) {
 /// As for [`jumps::upgrade_traps`].
 unsafe fn make_jumps(places: &PatchedSites, range: &Range<usize>, file: &File, offset: usize) {
     // A window may take in an access that is to be ordered, unless that has been patched before.
-    let are_atomics_first = control::format_is_at_least(relive_trace::layout::SHARED_READS_SINCE);
+    let are_atomics_first = !control::quirks().has_exclusive_atomics;
     // SAFETY: guaranteed by the caller.
     unsafe {
         if are_atomics_first {
@@ -219,7 +218,7 @@ pub(crate) unsafe fn emulate(found: NondetInsn, context: &mut Context, pc: Optio
 
 /// [`NondetInsn::with_input`], unless the trace is too old to have the results that depend on an input.
 unsafe fn with_input(found: NondetInsn, registers: &mut impl RegisterAccess, vectors: u64) -> NondetInsn {
-    if !control::format_is_at_least(PROCESSOR_STATE_SINCE) {
+    if control::quirks().lacks_processor_state {
         return found;
     }
     // SAFETY: guaranteed by the caller.

@@ -13,7 +13,6 @@ use relive_sys::linux::constants::neg_errno::{EFAULT, EINVAL};
 use relive_sys::linux::constants::{CLONE_VM, PR_SET_TSC};
 use relive_sys::linux::syscall::number::{CLONE3, COPY_FILE_RANGE, PRCTL};
 use relive_syscall_table::{Denied, Errno, Memory};
-use relive_trace::layout::KERNEL_RULES_SINCE;
 
 /// Whether the recording must print a once-per-process warning now. Sets `said`.
 fn should_warn(said: &AtomicBool) -> bool {
@@ -118,7 +117,7 @@ pub(crate) fn pretend_filter(number: usize, arguments: &[usize; 6]) -> isize {
         (FILTER, _) if flags & !FLAGS != 0 => EINVAL,
         // libseccomp probes for supported flags with a null filter.
         (FILTER, _) if arguments[2] == 0 => EFAULT,
-        (HAS_ACTION, 0) if control::format_is_at_least(KERNEL_RULES_SINCE) => has_seccomp_action(arguments[2]),
+        (HAS_ACTION, 0) if !control::quirks().simplifies_kernel_rules => has_seccomp_action(arguments[2]),
         (HAS_ACTION, 0) => 0,
         (STRICT, 0) | (FILTER, _) => {
             if should_warn(&SAID) {

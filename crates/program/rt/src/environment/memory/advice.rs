@@ -15,7 +15,6 @@ use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::constants::neg_errno::{EINVAL, ENOMEM};
 use relive_sys::linux::syscall::number::MADVISE;
 use relive_sys::linux::syscall::syscall6;
-use relive_trace::layout::PARTIAL_ADVICE_SINCE;
 
 pub(super) const DONTFORK: u8 = 10;
 pub(super) const WIPEONFORK: u8 = 18;
@@ -45,7 +44,7 @@ pub(super) unsafe fn advise(thread: &Thread, arguments: &[usize; 6]) -> isize {
 /// Returns the result, and the length on which the call was made.
 unsafe fn replay(&[start, mut length, advice, ..]: &[usize; 6]) -> (isize, usize) {
     let taken = replayed::take(MADVISE);
-    if taken.bytes > 1 && control::format_is_at_least(PARTIAL_ADVICE_SINCE) {
+    if taken.bytes > 1 && !control::quirks().repeats_whole_advice {
         let mut advised = 0usize;
         let mut filler = taken.filler().as_new();
         // SAFETY: the destination is a local of this size.

@@ -13,7 +13,6 @@ use relive_sys::linux::constants::{MAP_FIXED_NOREPLACE, PAGE, PROT_EXEC, PROT_RE
 use relive_sys::linux::maps;
 use relive_sys::linux::syscall::number::{MMAP, PRLIMIT64, SETRLIMIT};
 use relive_sys::linux::syscall::{self, syscall6};
-use relive_trace::layout::GROWING_STACK_SINCE;
 
 /// The addresses that the stack can take.
 pub(super) const RANGE: Range<usize> = STACK_END - STACK_MAX..STACK_END;
@@ -27,7 +26,7 @@ static IS_EXTENDED: AtomicBool = AtomicBool::new(false);
 
 /// Takes over the stack that the starter has made for the limit `limit`.
 pub(super) fn start(limit: usize) {
-    GROWS.store(control::format_is_at_least(GROWING_STACK_SINCE), Relaxed);
+    GROWS.store(!control::quirks().has_fixed_stack, Relaxed);
     if GROWS.load(Relaxed) && control::process_mode() == Mode::Replay {
         apply_in_replay(limit);
     }

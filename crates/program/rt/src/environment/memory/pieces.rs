@@ -1,7 +1,7 @@
 //! The parts of a mapped file that hold data. The record of a mapping stores these and leaves out the holes.
 //!
 //! Each piece is stored as its offset in the mapping and its length, eight bytes each, followed by its bytes. Before
-//! [`WHOLE_PAGES_SINCE`] a record had only the bytes of one piece, which began with the mapping.
+//! format 18 a record had only the bytes of one piece, which began with the mapping.
 
 use super::address_space::AddressSpace;
 use super::shared_files::each_extent;
@@ -11,7 +11,6 @@ use core::ops::Range;
 use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::syscall::number::MMAP;
 use relive_sys::sync::lock::{Guard, Lock};
-use relive_trace::layout::WHOLE_PAGES_SINCE;
 
 /// If a file has more pieces, the smallest holes between them are stored as data.
 const COUNT: usize = 1 << 14;
@@ -95,7 +94,7 @@ pub(super) fn next(filler: &mut Filler, length: usize) -> Option<Range<usize>> {
         return None;
     }
     let mut piece = Piece { start: 0, length: filler.left() };
-    if control::format_is_at_least(WHOLE_PAGES_SINCE) {
+    if !control::quirks().stores_mappings_in_one_piece {
         // SAFETY: the destination is a local of this size, which consists of integers.
         unsafe { filler.fill((&raw mut piece).addr(), size_of::<Piece>()) };
     }

@@ -11,7 +11,6 @@ use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::copy_file;
 use relive_sys::linux::syscall::number::MMAP;
 use relive_sys::linux::syscall::{self, Stat};
-use relive_trace::layout::WHOLE_PAGES_SINCE;
 use relive_trace::saved_files::Name;
 
 /// The tag byte of an `mmap` record that is followed by a [`Reference`].
@@ -101,7 +100,7 @@ pub(super) unsafe fn fill(address: usize, length: usize, offset: usize, filler: 
 /// # Safety
 /// As for [`fill`].
 pub(super) unsafe fn fill_from(reference: Reference, address: usize, length: usize, offset: usize) {
-    let length = if control::format_is_at_least(WHOLE_PAGES_SINCE) { length.next_multiple_of(PAGE) } else { length };
+    let length = if control::quirks().stores_mappings_in_one_piece { length } else { length.next_multiple_of(PAGE) };
     let held = (reference[1] as usize).saturating_sub(offset).min(length);
     // SAFETY: guaranteed by the caller.
     let mapping = unsafe { core::slice::from_raw_parts_mut(address as *mut u8, held) };

@@ -28,7 +28,6 @@ use relive_sys::linux::constants::{self, F_GETFL, MAP_FIXED, MAP_SHARED, O_RDWR,
 use relive_sys::linux::syscall::number::{FCNTL, MMAP, MPROTECT, SHMAT};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::{SharedFile, flag};
-use relive_trace::layout::WHOLE_PAGES_SINCE;
 
 /// The tag byte of the `mmap` record of a shared file. It is followed by an [`About`], and by the pieces of the
 /// contents.
@@ -182,11 +181,11 @@ pub(crate) unsafe fn replay(arguments: &[usize; 6], address: usize, mut filler: 
             within,
         );
         syscall::close(pool as u32);
-        if control::format_is_at_least(WHOLE_PAGES_SINCE) {
+        if control::quirks().stores_mappings_in_one_piece {
+            fill_slot(address, offset as u64, about.end, file, &mut filler);
+        } else {
             let end = about.end.min((offset + length.next_multiple_of(constants::PAGE)) as u64);
             fill_pieces(address, &(offset as u64..end), (index, file), &mut filler);
-        } else {
-            fill_slot(address, offset as u64, about.end, file, &mut filler);
         }
         filler.finish(MMAP);
         syscall6(MPROTECT, address, length, protection, 0, 0, 0);

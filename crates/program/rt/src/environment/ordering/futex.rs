@@ -76,8 +76,7 @@ pub(crate) fn ended(sync: IoSync, pc: usize) {
 /// Whether this is a call of a scheduled thread that libc never makes, and whose result is recorded too.
 pub(crate) fn is_rare_call(thread: &thread::Thread, number: usize, arguments: &[usize; 6]) -> bool {
     const WAKE_OP: usize = 5;
-    const RECORDED_SINCE: u32 = 17;
     thread.serial.is_on()
         && (number != FUTEX || arguments[1] & COMMANDS == WAKE_OP)
-        && control::format_is_at_least(RECORDED_SINCE)
+        && !control::quirks().lacks_rare_futex_results
 }

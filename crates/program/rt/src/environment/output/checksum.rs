@@ -20,7 +20,6 @@ use core::sync::atomic::Ordering::Relaxed;
 use relive_order::ByteChecksum;
 use relive_trace::control::rank::option;
 use relive_trace::control::{cause, flag};
-use relive_trace::layout::REDACTED_CHECKSUMS_SINCE;
 
 /// The checksum of a write, if it has one. It is stored after the call's outputs.
 #[repr(C)]
@@ -134,7 +133,7 @@ const fn redacted_bytes(count: u32) -> usize {
 /// Whether the record of a call has nothing but a checksum with places, which its length alone does not show.
 pub(crate) fn has_only_places(filler: &Filler, number: usize) -> bool {
     writes(number)
-        && control::format_is_at_least(REDACTED_CHECKSUMS_SINCE)
+        && !control::quirks().lacks_redacted_checksums
         && filler.left().is_multiple_of(size_of::<Place>())
         && filler.last_word().is_some_and(|count| filler.left() == redacted_bytes(count))
 }

@@ -11,7 +11,6 @@ use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::syscall::number::{FUTEX, SCHED_YIELD};
 use relive_sys::linux::syscall_dispatch::CLEAR_REGISTERS;
-use relive_trace::layout::{CLEARED_REGISTERS_SINCE, WAITS_IN_CREATION_SINCE};
 
 const CLONE_SETTLS: usize = 0x8_0000;
 /// Upper bound on the runtime's use of a new thread's stack: a quarter of the minimum stack size.
@@ -28,7 +27,7 @@ pub fn note_wrapper() {
 /// Whether a replay may leave out this system call, because it belongs to a thread creation, which may fail. Waits for
 /// the locks of a wrapper or of the program's own `malloc` do not count: the context switches there must be replayed.
 pub(crate) fn may_skip(thread: &Thread, number: usize) -> bool {
-    let keeps_waits = || IS_WRAPPED.load(Relaxed) || control::format_is_at_least(WAITS_IN_CREATION_SINCE);
+    let keeps_waits = || IS_WRAPPED.load(Relaxed) || !control::quirks().skips_waits_in_creation;
     let is_creating = !thread.newborn.get().is_null();
     is_creating && !(matches!(number, FUTEX | SCHED_YIELD) && keeps_waits())
 }
@@ -39,7 +38,7 @@ pub(super) fn argument(flags: usize, handle: usize) -> usize {
     if creator.newborn.get().is_null() {
         return if flags & CLONE_SETTLS != 0 && !creator.passthrough.get() { register_foreign(handle) } else { 0 };
     }
-    if !control::format_is_at_least(CLEARED_REGISTERS_SINCE) {
+    if control::quirks().inherits_registers {
         return 0;
     }
     // `pthread_create` runs on the runtime stack, whose address may differ in a replay. If the thread inherited its

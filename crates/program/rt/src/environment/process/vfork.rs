@@ -28,7 +28,6 @@ use relive_sys::linux::constants::SIGKILL;
 use relive_sys::linux::identity::Identity;
 use relive_sys::linux::syscall::number::{CLONE, GETPID};
 use relive_sys::linux::{syscall, syscall_dispatch};
-use relive_trace::layout::VFORK_SINCE;
 
 /// What a thread keeps while its child runs in its place.
 static SUSPENDED: Local<Suspended> = Local::new(|_| Suspended::default());
@@ -83,7 +82,7 @@ pub(crate) fn before_clone(left_at: usize, pidfd_address: usize) -> bool {
 fn eligible_thread() -> Option<&'static Thread> {
     let thread = thread::current_if_known().filter(|_| control::mode() != Mode::Off)?;
     let is_busy = thread.passthrough.get() || thread.vfork.is_running() || thread.forking.get().is_some();
-    (!is_busy && control::format_is_at_least(VFORK_SINCE)).then_some(thread)
+    (!is_busy && !control::quirks().vfork_is_fork).then_some(thread)
 }
 
 fn begin(thread: &Thread, stack_left_at: usize, mask: Option<u64>, pidfd_address: usize) {

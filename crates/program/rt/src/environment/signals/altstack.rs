@@ -52,12 +52,6 @@ pub fn handler_jumped_out() {
     }
 }
 
-/// Whether the trace's runtime expects that a handler leaves the alternate stack without a return or a `longjmp`.
-pub fn follows_abandoned_handlers() -> bool {
-    const ABANDONED_HANDLERS_SINCE: u32 = 19;
-    control::format_is_at_least(ABANDONED_HANDLERS_SINCE)
-}
-
 /// Called for a fault of the program whose handler wants the alternate stack. If an earlier handler has left that stack
 /// unnoticed, it is still disabled. Then this returns `true`, and the handler must not run: `context` enables the stack,
 /// and the instruction faults again.
@@ -65,7 +59,7 @@ pub fn repeats_fault(info: &Info, context: &mut Context) -> bool {
     let Some(thread) = thread::current_if_known() else { return false };
     let Some(stack) = thread.altstack.get() else { return false };
     let has_completed = matches!(info.number as u32, SIGTRAP | SIGSYS);
-    if has_completed || contains(stack, context.stack_pointer()) || !follows_abandoned_handlers() {
+    if has_completed || contains(stack, context.stack_pointer()) || control::quirks().misses_abandoned_handlers {
         return false;
     }
     thread.altstack.set(None);

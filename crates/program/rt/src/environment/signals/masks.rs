@@ -22,7 +22,6 @@ use relive_sys::linux::signal::{self, Context, bit};
 use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::{RT_SIGPROCMASK, RT_SIGTIMEDWAIT};
 use relive_syscall_table::{Call, SignalMask};
-use relive_trace::layout::MASKS_SINCE;
 
 const SIG_BLOCK: u32 = constants::SIG_BLOCK as u32;
 const SIG_UNBLOCK: u32 = constants::SIG_UNBLOCK as u32;
@@ -34,7 +33,7 @@ static ACTION_MASKS: [AtomicU64; 65] = [const { AtomicU64::new(0) }; 65];
 
 /// The signals whose mask bits are kept here. Older recorders dropped those bits, and their traces replay that way.
 pub(crate) fn emulated() -> u64 {
-    if has_environment() && control::format_is_at_least(MASKS_SINCE) { reserved_mask() } else { 0 }
+    if has_environment() && !control::quirks().drops_reserved_signals { reserved_mask() } else { 0 }
 }
 
 /// Sets the reserved bits of the calling thread's mask. Pending signals stay pending.

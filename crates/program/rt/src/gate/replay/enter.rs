@@ -42,7 +42,6 @@ use crate::upcalls;
 use core::sync::atomic::Ordering;
 use relive_order::Kind;
 use relive_trace::control::flag;
-use relive_trace::layout::EXACT_DEPENDENCIES_SINCE;
 use relive_trace::record::{OMITTED_GAP_MIN, Record};
 
 /// What may give an event its turn before all other threads have reached its timestamp.
@@ -231,7 +230,7 @@ impl DepCoverage {
 impl Replay {
     #[inline(always)]
     fn has_exact_dependencies(&self) -> bool {
-        self.is_eager.get() && control::format_is_at_least(EXACT_DEPENDENCIES_SINCE)
+        self.is_eager.get() && !control::quirks().lacks_exact_dependencies
     }
 
     /// See [`enter_tracked`].

@@ -24,7 +24,6 @@ mod trap;
 use super::deferred;
 use crate::gate::replay::{Replay, replaying_thread, syscalls};
 use crate::state::checked_memory::read as read_memory;
-use crate::state::control::format_is_at_least;
 use crate::state::object_clock::{accessor_in, thread_tag, unpack_event};
 use crate::state::thread::Thread;
 use crate::state::{control, signal_masks};
@@ -38,7 +37,6 @@ use relive_sys::linux::syscall::number::RT_SIGRETURN;
 use relive_sys::linux::{constants, syscall};
 use relive_sys::sync::lock::Lock;
 use relive_trace::control::flag;
-use relive_trace::layout::MARKED_WORDS_SINCE;
 use relive_trace::record::Record;
 use relive_trace::snapshot::{
     CODE_BYTES, FLAGS, LEAD_BYTES, LivenessQuery, RANGES, RIP, RSP, Snapshot, VECTORS, WORDS_MAX, mask,
@@ -239,8 +237,7 @@ fn on_hit(context: &mut Context) {
 fn is_clock(found: u64, expected: u64) -> bool {
     let thread = replaying_thread();
     let own = |(index, events)| index == thread.index.get() && events <= thread.replay.events.get();
-    let was_own =
-        expected == thread_tag(thread.index.get()) || expected == 0 && !format_is_at_least(MARKED_WORDS_SINCE);
+    let was_own = expected == thread_tag(thread.index.get()) || expected == 0 && control::quirks().has_unmarked_words;
     was_own && found != 0 && (accessor_in(found) == 0 || unpack_event(accessor_in(found)).is_some_and(own))
 }
 
