@@ -226,20 +226,27 @@ impl ImageFiles {
         }
     }
 
-    /// Returns what each image found during the recording, and where it is now. A rebuilt program may need other
-    /// libraries too. The launcher starts the image `started`.
+    /// Returns each image's level, what it found during the recording, and where that is now. A rebuilt program may
+    /// need other libraries too. The launcher starts the image `started`.
     pub fn entries(&self, recording: &Recording, is_rebuilt: bool, started: u32) -> Vec<Entry> {
         let has_all = !recording.manifest.quirks().saves_only_changed_files;
         let mut sources = BTreeMap::new();
         let mut entries = Vec::new();
-        for (&image, files) in &self.files {
-            let first = recording.process(image).and_then(|process| recording.thread(process.main_thread));
-            let Some(first) = first else { continue };
+        for process in recording.processes() {
+            let image = process.index;
+            let Some(first) = recording.thread(process.main_thread) else { continue };
             let link = match first.parent {
                 _ if image == started => link(NONE, 0),
                 Some(parent) => link(parent, first.child_number),
                 None => continue,
             };
+            let without_file = |source| [link, 0, 0, 0, 0, 0, 0, source];
+            if recording.is_at_syscall_level(image) {
+                entries.push(without_file(source::SYSCALL_LEVEL));
+            } else if recording.is_preloaded(image) {
+                entries.push(without_file(source::PRELOADED));
+            }
+            let Some(files) = self.files.get(&image) else { continue };
             for (index, file) in files.iter().enumerate() {
                 let hash = hash_of(&file.path);
                 let source = match index {
@@ -250,7 +257,7 @@ impl ImageFiles {
                 entries.push([link, hash, size, seconds, nanoseconds, device, inode, source]);
             }
             if has_all && !is_rebuilt && !self.saved.is_packed {
-                entries.push([link, 0, 0, 0, 0, 0, 0, source::NO_OTHERS]);
+                entries.push(without_file(source::NO_OTHERS));
             }
         }
         entries.sort_by_key(|entry| entry[0]);

@@ -234,6 +234,15 @@ impl Recording {
         self.processes().map(|process| process.index).find(|&index| self.is_at_syscall_level(index))
     }
 
+    /// Whether the process image `index` is known to have run with the preloaded library. A schedule of the syscall
+    /// level begins before the first event, so only an image that was killed or cut off before that shows no level.
+    pub fn is_preloaded(&self, index: u32) -> bool {
+        let Some(process) = self.process(index) else { return false };
+        let has_ended = matches!(process.end, End::Exited { .. } | End::Executed { .. });
+        let has_run = self.thread(process.main_thread).is_some_and(|it| it.events > 0 || !it.schedule.is_empty());
+        (has_ended || has_run) && !self.is_at_syscall_level(index)
+    }
+
     /// Forgets the context switches. What remains is what the sync level would have recorded of the same run.
     pub fn drop_schedules(&mut self) {
         self.has_dropped_schedules |= self.is_serial();

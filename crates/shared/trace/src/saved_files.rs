@@ -34,6 +34,10 @@ pub mod source {
     pub const WORKING_FOLDER: u64 = 4;
     /// The dynamic loader found nothing that is not in the list.
     pub const NO_OTHERS: u64 = 5;
+    /// The image ran at the syscall level.
+    pub const SYSCALL_LEVEL: u64 = 6;
+    /// The image ran with the preloaded library.
+    pub const PRELOADED: u64 = 7;
 }
 
 /// The FNV-1a hash of a path that is given in two parts.

@@ -1,14 +1,16 @@
 //! Decides whether a program runs at the syscall level.
 //!
-//! A replay decides in the same way, from the same files. So a change of these rules needs a new trace format.
+//! A replay takes the level from the trace. It applies the rules only to an image whose recording ends too early to
+//! show a level.
 
-use crate::files;
+use crate::{files, saved_files};
 use relive_sys::image::elf::is_go;
 use relive_sys::image::elf::symbols::{has_name, imports};
 use relive_sys::linux::constants::{MAP_PRIVATE, PROT_READ};
 use relive_sys::linux::syscall::number::MMAP;
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::flag;
+use relive_trace::saved_files::source;
 
 /// Whether the contents of the file `fd` pass `test`.
 fn contents_pass(fd: u32, test: impl FnOnce(&[u8]) -> bool) -> bool {
@@ -46,10 +48,11 @@ fn bypasses_pthreads(file: &[u8]) -> bool {
 pub(crate) fn is_syscall_level(program: u32, head: &[u8], loader: Option<u32>) -> bool {
     /// glibc's loader has this version from the oldest release on that the preloaded library knows.
     const KNOWN_GLIBC: &[u8] = b"GLIBC_2.34";
-    if !files::has_flag(flag::SYSCALL_IF_NEEDED) {
+    if !files::has_flag(flag::SYSCALL_IF_NEEDED) || saved_files::lists(source::PRELOADED) {
         return false;
     }
     files::has_flag(flag::SYSCALL)
+        || saved_files::lists(source::SYSCALL_LEVEL)
         || loader.is_none_or(|loader| contents_pass(loader, |file| has_name(file, KNOWN_GLIBC) == Some(false)))
         || is_go(head, |into, at| usize::try_from(syscall::read_at(program, into, at as u64)).unwrap_or(0))
         || contents_pass(program, bypasses_pthreads)

@@ -178,6 +178,11 @@ fn entries() -> impl Iterator<Item = &'static Entry> {
     saved().entries[..saved().count].iter()
 }
 
+/// Whether the launcher has listed an entry with this [`source`] for the image. It lists none in a recording.
+pub(crate) fn lists(source: u64) -> bool {
+    entries().any(|entry| entry.source == source)
+}
+
 /// What this image found at `path` in the recording.
 pub(crate) fn find(path: &CStr) -> Option<Entry> {
     entries().next()?;
@@ -200,7 +205,7 @@ fn has_copy(path: &CStr, entry: &Entry) -> bool {
 
 /// Whether the loader found nothing at `path` in the recording. A library may have been installed there since.
 pub(crate) fn was_missing(path: &CStr) -> bool {
-    entries().any(|entry| entry.source == source::NO_OTHERS) && find(path).is_none()
+    lists(source::NO_OTHERS) && find(path).is_none()
 }
 
 impl Entry {

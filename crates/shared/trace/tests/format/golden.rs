@@ -83,7 +83,16 @@ fn a_recording_of_version_19_reads_as_ever() {
 #[test]
 fn a_recording_of_version_17_at_the_syscall_level_reads_as_ever() {
     check_environment("syscall17", 17);
-    assert!(Recording::open(&Path::new(GOLDEN).join("syscall17")).unwrap().is_at_syscall_level(0));
+}
+
+#[test]
+fn an_image_shows_its_level_once_it_has_run() {
+    let level = |recording: &Recording, image| (recording.is_at_syscall_level(image), recording.is_preloaded(image));
+    for (name, wanted) in [("syscall17", (true, false)), ("v14", (false, true)), ("v18", (false, true))] {
+        let recording = Recording::open(&Path::new(GOLDEN).join(name)).unwrap();
+        assert_eq!([level(&recording, 0), level(&recording, 1)], [wanted; 2], "{name}");
+    }
+    assert_eq!(level(&crate::model::Model::new().recording(), 0), (false, false));
 }
 
 #[test]
