@@ -8,6 +8,8 @@
 //! This is the online variant, which needs no knowledge of the future. `exact.rs` also counts how long segments would
 //! have to stay with such knowledge. relive detects races with the history; this module provides the statistics, and a
 //! second implementation for tests to compare against.
+//!
+//! Frozen: kept for `races --segments` and those tests. It gets fixes only.
 
 mod bitmap;
 mod exact;

@@ -17,7 +17,7 @@ use super::process_exit::ProcessExit;
 use super::quiescent::Quiescence;
 use super::result_file::ResultFile;
 use super::robust::RobustOwners;
-use super::segment_stats::SegmentStats;
+use super::segment_stats::{self, SegmentStats};
 use super::{DetectorEvent, Pass, redundant_unlocks, release_epoch, single_threaded, thread_names};
 use crate::access_tool;
 use alloc::boxed::Box;
@@ -139,7 +139,7 @@ impl Detector {
             allocators: Lock::default(),
             identify: Lock::new(IdentifyPass::new(pass, progress)),
             progress,
-            segment_stats: SegmentStats::new(pass == Pass::Detect && control::has_flag(flag::SEGMENTS)),
+            segment_stats: SegmentStats::new(pass == Pass::Detect && segment_stats::are_wanted()),
             entry_lock: EntryLock::new(threads),
             process_exit: ProcessExit::new(),
             last_reads: LastReads::new(),
@@ -151,7 +151,7 @@ impl Detector {
             suspects: (pass == Pass::Detect && !expects_openmp).then(Suspects::load).flatten(),
             periods: Periods::load(threads),
             // RecPlay's segments belong to threads.
-            openmp: Constructs::new(threads, expects_openmp && !control::has_flag(flag::SEGMENTS)),
+            openmp: Constructs::new(threads, expects_openmp && !segment_stats::are_wanted()),
             expects_openmp,
         });
         if !expects_openmp {

@@ -89,7 +89,9 @@ pub(super) fn was_waited_with(cell: &ObjectClock) -> bool {
 pub(super) fn begin(pass: Pass) {
     // Segment statistics need to see every acquire.
     ON.store(
-        pass == Pass::Detect && !control::has_flag(flag::DERIVE_ORDER | flag::SEGMENTS | flag::IGNORES_LOCKS),
+        pass == Pass::Detect
+            && !control::has_flag(flag::DERIVE_ORDER | flag::IGNORES_LOCKS)
+            && !crate::segment_stats::are_wanted(),
         Relaxed,
     );
 }

@@ -3,14 +3,23 @@
 //! The histories find the races without storing segments. This module assembles each segment, ends it when its thread's
 //! clock advances, and passes it to the counter, which records the size that its location sets would have. The clocks
 //! may be read only when every ended segment has been counted, so detector events are serialised while counting.
+//!
+//! Frozen: kept for `races --segments`, which gives the paper's figures. It gets fixes only.
 
 use super::result_file::ResultFile;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use relive_happens_before::recplay::{Figures, SegmentCounter};
 use relive_happens_before::{Clock, Clocks, Line};
+use relive_rt::state::control;
 use relive_sys::sync::lock::{Guard, Lock};
+use relive_trace::control::flag;
 use relive_trace::races::word;
+
+/// Whether segments are counted. Shortcuts that merge or skip segments must then be off.
+pub(super) fn are_wanted() -> bool {
+    control::has_flag(flag::SEGMENTS)
+}
 
 /// The segment statistics of this process, if enabled.
 pub(super) struct SegmentStats {

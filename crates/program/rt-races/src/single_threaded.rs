@@ -23,7 +23,7 @@ use crate::access_tool;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use relive_rt::state::control;
 use relive_sys::linux::{procfs, syscall};
-use relive_trace::control::{flag, turn};
+use relive_trace::control::turn;
 
 static UNINSTRUMENTED: AtomicBool = AtomicBool::new(true);
 
@@ -127,7 +127,7 @@ pub(super) fn begins() {
         PHASE_START_NS.store(cpu_time_ns(), Ordering::Relaxed);
     }
     // Segment statistics must be the same in every replay, so they cannot depend on timing.
-    let is_worth_it = WORTH_SWITCHING.load(Ordering::Relaxed) && !control::has_flag(flag::SEGMENTS);
+    let is_worth_it = WORTH_SWITCHING.load(Ordering::Relaxed) && !crate::segment_stats::are_wanted();
     if !shares_memory && (!others_follow || is_worth_it) && !UNINSTRUMENTED.swap(true, Ordering::Relaxed) {
         switch_view();
     }

@@ -19,6 +19,8 @@
 //!
 //! Where the jump does not fit, a one-byte `int3` replaces the instruction, and its handler sends the thread to the
 //! stub.
+//!
+//! Frozen: kept for parallel traces, which have no ticks to give a signal its position. It gets fixes only.
 
 pub mod site;
 

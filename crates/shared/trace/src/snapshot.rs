@@ -3,6 +3,8 @@
 //!
 //! The recorder writes a snapshot, the launcher determines which parts of it are live, and a replay compares the
 //! thread's state with those. A snapshot is a sequence of words, and readers trust no length in it.
+//!
+//! Frozen: kept for parallel traces, which have no ticks to give a signal its position. It gets fixes only.
 
 use core::sync::atomic::{AtomicU32, AtomicU64};
 

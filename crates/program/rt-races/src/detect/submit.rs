@@ -49,7 +49,8 @@ impl StickyState {
     pub(super) fn new(pass: Pass, threads: u32, openmp: bool) -> Self {
         let without = openmp
             || crate::atomics::get().is_some()
-            || [flag::ATOMICS, flag::SEGMENTS, flag::EACH_READ].into_iter().any(control::has_flag);
+            || control::has_flag(flag::ATOMICS | flag::EACH_READ)
+            || crate::segment_stats::are_wanted();
         let enabled = pass == Pass::Detect && !without && control::control_block().stuck_thread == 0;
         let one = |_| ThreadSlot(BiasedLock::new(nothing_read()));
         let threads = if enabled { threads } else { 0 };

@@ -5,7 +5,6 @@ pub mod deferred;
 pub mod positioned;
 pub(crate) mod replay;
 mod siginfo;
-mod snapshot;
 
 use crate::state::control::{self, Mode};
 use crate::state::thread;

@@ -12,6 +12,7 @@
 
 mod declared;
 mod hooks;
+mod learnt;
 mod lines;
 mod marking;
 mod plan;
@@ -21,13 +22,12 @@ use crate::scheduler;
 use crate::state::{control, log, thread};
 use alloc::vec::Vec;
 use core::ops::Range;
-use core::sync::atomic::Ordering;
 use relive_patch::analysis::decode::Instruction;
 use relive_patch::analysis::functions::{CodeAnalysis, File};
 use relive_patch::atomics::{self, Access, Site, Traps, hops};
 use relive_patch::nondet::is_libc;
 use relive_trace::accesses::key;
-use relive_trace::control::{ACCESSES_MAX, flag};
+use relive_trace::control::flag;
 
 /// Whether atomic instructions are events in this session.
 pub(crate) fn are_ordered() -> bool {
@@ -98,16 +98,8 @@ fn find_before_18(code: &[u8], offset: usize, known: &mut CodeAnalysis<'_>, orde
 /// The sorted offsets, relative to `part`, of the file's accesses that `--learn` chose to order or that its debug
 /// information declares atomic.
 pub fn ordered(file: &[u8], descriptor: u32, part: Range<usize>) -> Vec<usize> {
-    const BITS: usize = u64::BITS as usize;
-    let session = &control::control_block().accesses;
-    let all = &session.list[..(session.count as usize).min(ACCESSES_MAX)];
     let key = key(file.len() as u64, file);
-    let from = |at: usize| all.partition_point(|&known| known < [key, at as u64]);
-    let here = from(part.start)..from(part.end);
-    for index in here.clone() {
-        session.mapped[index / BITS].fetch_or(1 << (index % BITS), Ordering::Relaxed);
-    }
-    let mut found: Vec<usize> = all[here].iter().map(|&[_, at]| at as usize - part.start).collect();
+    let mut found = learnt::offsets(key, &part);
     let mut is_sorted = true;
     declared::each(key, descriptor, |at| {
         if part.contains(&(at as usize)) {

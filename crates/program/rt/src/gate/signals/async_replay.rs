@@ -13,12 +13,15 @@
 //! nanoseconds, and any other value that has once rejected a hit is added to the stub's checks.
 //!
 //! If the thread reaches its next operation without a match, the handler runs there.
+//!
+//! Frozen: kept for parallel traces, which have no ticks to give a signal its position. It gets fixes only.
 
 mod concurrent;
 mod liveness_query;
 mod relocated;
 mod rep_string;
 mod retired;
+mod snapshot;
 mod trap;
 
 use super::deferred;
@@ -43,6 +46,7 @@ use relive_trace::snapshot::{
 };
 pub(crate) use relocated::{copy_of, original};
 use rep_string::RepString;
+pub(super) use snapshot::{is_unreachable, record_snapshot};
 pub(crate) use trap::on_trap;
 
 /// A breakpoint's copy of the snapshot, and the live memory ranges.
@@ -126,7 +130,7 @@ static TABLE: Lock<Table> =
 static EVER_ARMED: AtomicBool = AtomicBool::new(false);
 
 /// If the next record is a snapshot, the number of calls that the thread had made when it was taken.
-pub(crate) fn next_snapshot(r: &Replay) -> Option<u32> {
+pub(super) fn next_snapshot(r: &Replay) -> Option<u32> {
     match r.values.at(r.events.get()) {
         Some(Record::Call { number, result, .. }) if usize::from(number) == RT_SIGRETURN && result > 0 => {
             Some((result - 1) as u32)
@@ -137,7 +141,7 @@ pub(crate) fn next_snapshot(r: &Replay) -> Option<u32> {
 
 /// After an operation, sets a breakpoint if a signal interrupted the user code before the next one.
 #[inline(never)]
-pub(crate) fn arm(thread: &Thread) {
+pub(super) fn arm(thread: &Thread) {
     // Some operations only increment the call count and never get here, so the snapshot may be a few calls ahead.
     let calls = thread.calls_so_far();
     thread.replay.skip_hashes();
@@ -157,7 +161,7 @@ pub(crate) fn arm(thread: &Thread) {
 /// Removes the breakpoint and skips the snapshot, so that the signal's record is next. Called on a match, and at the
 /// next operation if there was none.
 #[inline(never)]
-pub(crate) fn give_up(thread: &Thread) {
+pub(super) fn give_up(thread: &Thread) {
     disarm(thread);
     if next_snapshot(&thread.replay).is_some() {
         thread.replay.values.advance();

@@ -29,7 +29,7 @@ mod machine;
 mod sent;
 mod waiting;
 
-use super::{siginfo, snapshot};
+use super::{async_replay, siginfo};
 use crate::gate::{divergence, kernel_clock, record, replay};
 use crate::scheduler;
 use crate::state::cell::OnlyCells;
@@ -168,7 +168,7 @@ pub fn on_arrival(thread: &Thread, info: &mut Info, context: &mut Context, now: 
     }
     if thread.finished.get() {
         // After its start routine the thread may never reach another operation.
-        if !inside && !thread.serial.is_on() && !snapshot::is_unreachable(context) {
+        if !inside && !thread.serial.is_on() && !async_replay::is_unreachable(context) {
             record_async_delivery(thread, info, context);
             return Arrival::Run;
         }
@@ -361,7 +361,7 @@ fn record_async_delivery(thread: &Thread, info: &Info, context: &Context) {
     // belongs to.
     defer_past_next_event(thread);
     if control::has_environment() {
-        snapshot::record_snapshot(thread, context);
+        async_replay::record_snapshot(thread, context);
     }
     record_delivery_with(thread, info, IN_USER_CODE);
 }

@@ -50,7 +50,7 @@ struct Buffer {
 /// Whether a replay might never deliver a signal that is recorded at this point. It cannot stop in the routine that makes
 /// the program's system calls, and waits for the next operation instead. `rt_sigprocmask` is none, and is the call with
 /// which an exiting thread blocks all signals for good.
-pub(super) fn is_unreachable(context: &Context) -> bool {
+pub(crate) fn is_unreachable(context: &Context) -> bool {
     if !is_program_syscall(context.pc()) {
         return false;
     }
@@ -62,7 +62,7 @@ pub(super) fn is_unreachable(context: &Context) -> bool {
 
 /// Records a snapshot of the registers in `context` and of the memory reachable from them.
 #[inline(never)]
-pub(super) fn record_snapshot(thread: &Thread, context: &Context) {
+pub(crate) fn record_snapshot(thread: &Thread, context: &Context) {
     let mapped = syscall::mmap(BUFFER_BYTES, syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);
     if mapped <= 0 {
         return;
