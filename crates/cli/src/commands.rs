@@ -30,7 +30,7 @@ mod why;
 use crate::recorder::args::RecordArgs;
 use anyhow::Result;
 use clap::{CommandFactory, Parser, Subcommand};
-use relive_control_block::redact::Pattern;
+use relive_processes::redact::Pattern;
 
 /// Record a parallel program once, replay it as often as you need.
 #[derive(Debug, Parser)]

@@ -108,8 +108,7 @@ pub(crate) fn first_failure(trace: &JobTrace) -> Option<String> {
         (Some((code, _)), _) => {
             return Some(format!("rank {rank} called MPI_Abort with {code} as its MPI call {}", calls.calls));
         }
-        (_, Some(Outcome::Killed(signal))) => format!("was killed by {}", signals::name(signal)),
-        (_, Some(Outcome::Exited(code))) => format!("exited with {code}"),
+        (_, Some(outcome)) => outcome.describe(),
         (_, None) if calls.ended_job_ms.is_some() => "had a fatal error".to_owned(),
         (_, None) => "exited".to_owned(),
     };

@@ -80,38 +80,6 @@ pub(crate) enum RacesFormat {
     Sarif,
 }
 
-/// What the race detector found in one round of `--learn`.
-#[derive(Debug)]
-pub(crate) struct RoundFindings {
-    /// The accesses that the recording should have ordered but did not.
-    pub(crate) accesses: OrderedAccesses,
-    /// True if threads synchronise through these accesses; otherwise they may be mere races.
-    pub(crate) ordering: bool,
-    /// True if the recording already replays.
-    pub(crate) replays: bool,
-}
-
-/// Runs the race detector on the recording in `folder` to find further accesses that should be ordered.
-pub(crate) fn learn(folder: &Path) -> Result<RoundFindings> {
-    let settings = Settings::allowing(Allow::default(), true);
-    let replayer = Replayer::open(folder, &embedded::runtime()?, settings.allow)?;
-    let ordered = OrderedAccesses::from_manifest(&replayer.recording().manifest.accesses);
-    let extras = AnalysisExtras { segments: false, accesses: true, ordering_first: true };
-    let options = with_sources(Options::default(), &replayer);
-    let analysis = run_detector(replayer, &options, &settings, extras)?;
-    match analysis.interrupted {
-        Some(signal) => {
-            let message = "interrupted by a signal while looking for accesses to order".to_owned();
-            Err(ExitWith { code: exit::of_signal(signal), message }.into())
-        }
-        None => Ok(RoundFindings {
-            accesses: analysis.accesses.without(&ordered),
-            ordering: analysis.ordering,
-            replays: analysis.replays,
-        }),
-    }
-}
-
 /// Names the data race that has most likely caused the divergence `diverged`, if that takes little time.
 pub(crate) fn first_race(replayer: &Replayer, diverged: &DivergenceReport, settings: &Settings<'_>) -> Option<String> {
     /// The detector slows a program down several times, and a stuck replay waits for a multiple of that.
@@ -304,7 +272,7 @@ pub(crate) fn race_breakpoints(folder: &Path, name: &str, settings: &Settings<'_
 }
 
 /// Runs all passes of the race detector, with a progress bar on a terminal.
-fn run_detector(
+pub(crate) fn run_detector(
     replayer: Replayer,
     report: &Options,
     settings: &Settings<'_>,
@@ -364,7 +332,7 @@ pub(crate) fn status(report: &Report) -> u8 {
     }
 }
 
-fn with_sources(options: Options, replayer: &Replayer) -> Options {
+pub(crate) fn with_sources(options: Options, replayer: &Replayer) -> Options {
     let uses_atomics = replayer.recording().manifest.level == Level::Serial;
     Options { uses_atomics, sources: source_facts::open(replayer.folder(), replayer.recording()), ..options }
 }

@@ -5,8 +5,8 @@
 
 use crate::message;
 use log::{LevelFilter, Log, Metadata, Record};
-use relive_control_block::redact::Pattern;
 use relive_processes::ENV_LOG;
+use relive_processes::redact::Pattern;
 use std::cmp::Reverse;
 use std::time::Instant;
 

@@ -10,6 +10,7 @@ use anyhow::Result;
 use clap::Args;
 use relive_order::kind::Family;
 use relive_store::process_tree;
+use relive_timeline::share;
 use relive_trace::job::is_job;
 use relive_trace::layout::CHUNK_HEADER_BYTES;
 use relive_trace::manifest::Text;
@@ -250,11 +251,6 @@ fn tally(stream: &ThreadStream, objects: &mut BTreeMap<&'static str, u64>) -> u6
         *objects.entry(Family::Mutex.name()).or_default() += mutexes;
     }
     up_to
-}
-
-#[expect(clippy::cast_precision_loss, reason = "a share is shown with three digits")]
-fn share(part: u64, whole: u64) -> f64 {
-    if whole == 0 { 0.0 } else { part as f64 / whole as f64 }
 }
 
 fn disk_bytes(folder: &Path) -> u64 {

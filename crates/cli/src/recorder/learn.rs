@@ -12,11 +12,17 @@
 //! Some programs reveal new racing accesses for longer than a user would wait, so learning also stops when several
 //! recordings in a row replay. A recording that diverges reveals only the races before the divergence, and the next one
 //! may reveal more, so learning gives up only after several rounds without a new access.
+//!
+//! Frozen: declared atomics and the serial level have replaced it. It is kept for released flags, and gets fixes only.
 
-use crate::detector::{self, RoundFindings};
-use crate::message;
+use crate::detector::{Settings, run_detector, with_sources};
+use crate::exit::{self, ExitWith};
+use crate::{embedded, message};
 use anyhow::{Result, bail};
+use relive_analyses::races::AnalysisExtras;
 use relive_binaries::ordered_accesses::OrderedAccesses;
+use relive_race_reports::Options;
+use relive_session::replay::{Allow, Replayer};
 use std::path::Path;
 
 /// The maximum number of recordings. Without it, a program that does something new in each run would be recorded
@@ -55,7 +61,7 @@ pub(crate) fn until_ordered(
         ordered = again(ordered_accesses)?;
         Ok(())
     };
-    match run_rounds(ordered_accesses, || detector::learn(folder), again)? {
+    match run_rounds(ordered_accesses, || search(folder), again)? {
         LearnOutcome::Replays => {}
         LearnOutcome::Diverges if quiet => {}
         LearnOutcome::Diverges => message::say(format_args!(
@@ -68,6 +74,38 @@ pub(crate) fn until_ordered(
         ),
     }
     Ok(())
+}
+
+/// What the race detector found in one round of `--learn`.
+#[derive(Debug)]
+struct RoundFindings {
+    /// The accesses that the recording should have ordered but did not.
+    accesses: OrderedAccesses,
+    /// True if threads synchronise through these accesses; otherwise they may be mere races.
+    ordering: bool,
+    /// True if the recording already replays.
+    replays: bool,
+}
+
+/// Runs the race detector on the recording in `folder` to find further accesses that should be ordered.
+fn search(folder: &Path) -> Result<RoundFindings> {
+    let settings = Settings::allowing(Allow::default(), true);
+    let replayer = Replayer::open(folder, &embedded::runtime()?, settings.allow)?;
+    let ordered = OrderedAccesses::from_manifest(&replayer.recording().manifest.accesses);
+    let extras = AnalysisExtras { segments: false, accesses: true, ordering_first: true };
+    let options = with_sources(Options::default(), &replayer);
+    let analysis = run_detector(replayer, &options, &settings, extras)?;
+    match analysis.interrupted {
+        Some(signal) => {
+            let message = "interrupted by a signal while looking for accesses to order".to_owned();
+            Err(ExitWith { code: exit::of_signal(signal), message }.into())
+        }
+        None => Ok(RoundFindings {
+            accesses: analysis.accesses.without(&ordered),
+            ordering: analysis.ordering,
+            replays: analysis.replays,
+        }),
+    }
 }
 
 /// How learning ended.

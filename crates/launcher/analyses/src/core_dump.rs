@@ -87,7 +87,7 @@ pub fn write(replayer: Replayer, number: u32, at: Option<Moment>, file: &File) -
     let mut inspector = Inspector::start(&replayer, &blocked, number, &mut notify)?;
     let arguments = inspector.arguments().unwrap_or_default();
     let reached = go(&mut inspector, at);
-    if let Some(signal) = blocked.last().and(blocked.termination_signal()) {
+    if let Some(signal) = blocked.poll_termination() {
         return Err(CoreError::Interrupted(signal));
     }
     let at = divergence.take().map_or(reached, |headline| Err(CoreError::Diverged(headline)))?;

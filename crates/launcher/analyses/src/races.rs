@@ -26,6 +26,7 @@ use relive_processes::restrictions;
 use relive_race_reports::Options;
 use relive_race_reports::raw::{NO_THREAD, RawDivergence, RawReport, RawThread, RawUnobserved, RawUnplaced};
 use relive_session::replay::{Ending, Policy, ReplayError, Replayed, Replayer};
+use relive_store::source_facts;
 use relive_trace::control::flag;
 use relive_trace::races::{FOUND, RESULTS};
 use scratch::{Scratch, take_result_files};
@@ -69,7 +70,7 @@ pub struct AnalysisExtras {
 }
 
 /// The result of a race analysis.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RaceAnalysis {
     /// The races, with raw addresses that are not symbolized yet.
     pub found: RawReport,
@@ -94,22 +95,9 @@ fn reached_end(ending: &Ending) -> bool {
     matches!(ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_))
 }
 
-/// How many plain replays must succeed when the analysis decides whether `--learn` records again.
-const PLAIN_REPLAYS: usize = 3;
-
-impl RaceAnalysis {
-    /// The result of an analysis that the user interrupted with `signal` before it found anything.
-    fn interrupted_by(signal: i32) -> Self {
-        let (found, watched) = (RawReport::default(), WatchedLines::default());
-        Self {
-            found,
-            interrupted: Some(signal),
-            accesses: OrderedAccesses::default(),
-            ordering: false,
-            replays: false,
-            watched,
-        }
-    }
+/// The default options of a report, with the sources of the trace.
+pub(crate) fn options_for(replayer: &Replayer) -> Options {
+    Options { sources: source_facts::open(replayer.folder(), replayer.recording()), ..Options::default() }
 }
 
 /// Runs the race analysis, and finds what `extras` asks for. `on_pass` is called before each replay. `options` are those
@@ -152,12 +140,13 @@ impl Detector {
         extras: AnalysisExtras,
         on_pass: &mut dyn FnMut(Pass),
     ) -> Result<RaceAnalysis, ReplayError> {
-        let times = if extras.ordering_first { PLAIN_REPLAYS } else { 1 };
-        let plain = if extras.accesses { self.plain_replays(times, on_pass)? } else { PlainReplay::Unknown };
+        let plain = if extras.accesses { self.plain_replays(on_pass)? } else { PlainReplay::Unknown };
         match plain {
             PlainReplay::Diverges { stuck_spin: None } => self.diverges = true,
             PlainReplay::Diverges { stuck_spin } => self.replayer.instrument_mut().stuck_spin = stuck_spin,
-            PlainReplay::Interrupted(signal) => return Ok(RaceAnalysis::interrupted_by(signal)),
+            PlainReplay::Interrupted(signal) => {
+                return Ok(RaceAnalysis { interrupted: Some(signal), ..RaceAnalysis::default() });
+            }
             PlainReplay::Unknown | PlainReplay::AsRecorded => {}
         }
         let (analysis, is_partial) = self.run_both_passes(options, extras, &plain, on_pass)?;

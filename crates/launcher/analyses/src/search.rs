@@ -199,7 +199,6 @@ impl Search<'_> {
     }
 
     fn is_over(&self) -> bool {
-        self.blocked.last().and(self.blocked.termination_signal()).is_some()
-            || self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
+        self.blocked.poll_termination().is_some() || self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 }

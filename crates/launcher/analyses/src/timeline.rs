@@ -1,8 +1,9 @@
 //! Collects event logs by replaying, and describes them to `relive-timeline` with what the trace knows.
 
+pub mod decisive_switch;
+
 use crate::races::saved::SavedRaces;
 use relive_session::replay::{Ending, Policy, ReplayError, Replayer};
-use relive_store::decisive_switch;
 use relive_store::event_log::EventLogs;
 use relive_store::process_tree::{self, Member, Origin};
 use relive_store::recorded_paths::RecordedPaths;

@@ -27,10 +27,8 @@ use relive_debuginfo::names::lookup::LookupError;
 use relive_languages::{Language, exceptions};
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::Outcome;
-use relive_race_reports::Options;
 use relive_session::replay::Replayer;
 use relive_store::failure::FailedProcess;
-use relive_store::source_facts;
 use relive_trace::control::debugger::Moment;
 use relive_trace::layout::fatal::is_crash_signal;
 pub use report::{Action, Chain, End, Explanation, Failure, Link, Received, Site};
@@ -175,7 +173,7 @@ fn inspect<T>(
     };
     let inspector = Inspector::start(replayer, &blocked, process, &mut notify);
     let explained = inspector.map_err(WhyError::from).and_then(|it| work(it, progress));
-    if let Some(signal) = blocked.last().and(blocked.termination_signal()) {
+    if let Some(signal) = blocked.poll_termination() {
         return Err(WhyError::Interrupted(signal));
     }
     divergence.take().map_or(explained, |headline| Err(not_repeated(replayer, headline)))
@@ -204,8 +202,7 @@ fn examine<'a>(
 
     inspector.on_search = Box::new(move |clock| progress(Progress::Searching(clock, last.at.clock)));
     let layout = Layout::new(replayer, inspector.mappings()?);
-    let options =
-        Options { sources: source_facts::open(replayer.folder(), replayer.recording()), ..Options::default() };
+    let options = crate::races::options_for(replayer);
     let (reader, mut notes) = match Reader::find(replayer, &mut inspector) {
         Ok(reader) => (reader, Vec::new()),
         Err(LogicalError::Engine(error)) => return Err(error.into()),

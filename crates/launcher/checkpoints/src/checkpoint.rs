@@ -5,11 +5,11 @@ use crate::error::ensure;
 use relive_control_block::control_block::{POOL_NAME, Snapshot};
 use relive_processes::launch::supervise::SupervisedChild;
 use relive_processes::maps::{self, Mapping};
+use relive_processes::procfs;
 use relive_sys::image::address_map;
 use relive_sys::linux::syscall::RUNTIME_AREA;
 use relive_trace::control::debugger::{Moment, Stop};
 use relive_trace::control::search::Reached;
-use std::fs;
 
 const COUNT_MAX: usize = 40;
 /// A moment that is only visited again needs no checkpoint nearer than this many ticks.
@@ -50,17 +50,9 @@ impl Drop for Frozen {
     }
 }
 
-/// Reads a number of kilobytes from a file of process `pid` in `/proc`, and returns it in bytes.
-fn proc_bytes(pid: u32, file: &str, key: &str) -> Option<u64> {
-    let text = fs::read_to_string(format!("/proc/{pid}/{file}")).ok()?;
-    let kilobytes: u64 =
-        text.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?.parse().ok()?;
-    Some(kilobytes * 1024)
-}
-
 /// The anonymous memory of the process that has the thread `tid`.
 pub(crate) fn resident_bytes(tid: u32) -> u64 {
-    proc_bytes(tid, "status", "RssAnon:").unwrap_or(0)
+    procfs::memory_bytes(tid, "status", "RssAnon:").unwrap_or(0)
 }
 
 /// Whether that process has shared memory that neither a fork nor a [`Snapshot`] would copy. A snapshot has the pool, which
@@ -115,7 +107,7 @@ impl Checkpoints {
 
     /// The memory that they take. Pages that several of them share count once.
     pub(crate) fn measure(&self) -> u64 {
-        let of_process = |it: &Frozen| proc_bytes(it.fork.pid(), "smaps_rollup", "Pss_Anon:");
+        let of_process = |it: &Frozen| procfs::memory_bytes(it.fork.pid(), "smaps_rollup", "Pss_Anon:");
         let share = |it: &Checkpoint| it.processes.iter().map(of_process).sum::<Option<u64>>();
         self.list.iter().map(|it| share(it).map_or(it.bytes, |share| share + it.shared.bytes())).sum()
     }

@@ -7,7 +7,10 @@ mod notes;
 mod vectors;
 
 use crate::halt::Halt;
+use object::elf::{self, FileHeader64, ProgramHeader64};
+use object::{LittleEndian as LE, U32, U64, bytes_of, bytes_of_slice, from_bytes};
 use relive_processes::maps::Mapping;
+use relive_processes::procfs;
 use relive_sys::linux::syscall::RUNTIME_AREA;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -15,14 +18,11 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-const PAGE: u64 = 4096;
-const HEADER_BYTES: u64 = 64;
-const SEGMENT_HEADER_BYTES: u64 = 56;
-const PT_LOAD: u64 = 1;
-const PT_NOTE: u64 = 4;
-const PF_R: u64 = 4;
+const PAGE: u64 = relive_sys::linux::constants::PAGE as u64;
+const HEADER_BYTES: u64 = size_of::<FileHeader64<LE>>() as u64;
+const SEGMENT_HEADER_BYTES: u64 = size_of::<ProgramHeader64<LE>>() as u64;
 /// The header has 16 bits for the number of segments, and its largest value has another meaning.
-const SEGMENTS_MAX: u64 = 0xfffe;
+const SEGMENTS_MAX: u64 = elf::PN_XNUM as u64 - 1;
 /// Reading the page table of a larger mapping takes too long. Only sanitizers have such mappings.
 pub const MAPPING_BYTES_MAX: u64 = 1 << 38;
 /// No mapping of a [`Halt`] lies here.
@@ -87,7 +87,7 @@ fn own_pages(page_map: &File, range: &Range<u64>) -> io::Result<Vec<Range<u64>>>
 fn written_mappings(tid: u32) -> io::Result<BTreeSet<u64>> {
     let mut written = BTreeSet::new();
     let mut start = 0;
-    for line in fs::read(format!("/proc/{tid}/smaps"))?.split(|&byte| byte == b'\n') {
+    for line in fs::read(procfs::path(tid, "smaps"))?.split(|&byte| byte == b'\n') {
         if let Some(mapping) = Mapping::parse(line) {
             start = mapping.range.start;
         } else if (line.starts_with(b"Anonymous:") || line.starts_with(b"Swap:")) && !line.ends_with(b" 0 kB") {
@@ -123,11 +123,11 @@ impl<'a> Segment<'a> {
         }))
     }
 
-    fn flags(&self) -> u64 {
-        let mapping = self.mapping;
-        u64::from(mapping.is_executable())
-            | u64::from(mapping.is_writable()) << 1
-            | u64::from(mapping.is_readable()) << 2
+    fn flags(&self) -> u32 {
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        flag(self.mapping.is_executable(), elf::PF_X)
+            | flag(self.mapping.is_writable(), elf::PF_W)
+            | flag(self.mapping.is_readable(), elf::PF_R)
     }
 
     fn copy(&self, halt: &Halt, file: &File, offset: u64) -> io::Result<()> {
@@ -149,14 +149,42 @@ impl<'a> Segment<'a> {
     }
 }
 
+fn file_header(segments: u16) -> FileHeader64<LE> {
+    let zeroes = [0u64; HEADER_BYTES as usize / 8];
+    let mut header: FileHeader64<LE> = *from_bytes(bytes_of_slice(&zeroes)).expect("the size is that of a header").0;
+    header.e_ident.magic = elf::ELFMAG;
+    header.e_ident.class = elf::ELFCLASS64;
+    header.e_ident.data = elf::ELFDATA2LSB;
+    header.e_ident.version = elf::EV_CURRENT;
+    header.e_type.set(LE, elf::ET_CORE);
+    header.e_machine.set(LE, elf::EM_X86_64);
+    header.e_version.set(LE, elf::EV_CURRENT.into());
+    header.e_phoff.set(LE, HEADER_BYTES);
+    header.e_ehsize.set(LE, HEADER_BYTES as u16);
+    header.e_phentsize.set(LE, SEGMENT_HEADER_BYTES as u16);
+    header.e_phnum.set(LE, segments);
+    header
+}
+
+fn segment_header(kind: u32, flags: u32, offset: u64, bytes: u64, memory: &Range<u64>) -> ProgramHeader64<LE> {
+    ProgramHeader64 {
+        p_type: U32::new(LE, kind),
+        p_flags: U32::new(LE, flags),
+        p_offset: U64::new(LE, offset),
+        p_vaddr: U64::new(LE, memory.start),
+        p_paddr: U64::new(LE, 0),
+        p_filesz: U64::new(LE, bytes),
+        p_memsz: U64::new(LE, memory.end - memory.start),
+        p_align: U64::new(LE, if kind == elf::PT_NOTE { 4 } else { PAGE }),
+    }
+}
+
 /// Writes `halt` to `file`, which must be empty.
 ///
 /// # Errors
 /// If the file cannot be written, or the process has more mappings than its header can count.
 pub fn write(halt: &Halt, identity: &Identity, patches: &[Patch], file: &File) -> io::Result<()> {
-    /// `\x7fELF`, 64 bits, little-endian, version 1; then `ET_CORE`, `EM_X86_64` and the version again.
-    const START: [u64; 3] = [0x0001_0102_464c_457f, 0, 4 | 0x3e << 16 | 1 << 32];
-    let page_map = File::open(format!("/proc/{}/pagemap", halt.tid))?;
+    let page_map = File::open(procfs::path(halt.tid, "pagemap"))?;
     let written = written_mappings(halt.tid)?;
     let segments = halt.mappings.iter().map(|mapping| Segment::of(mapping, &page_map, &written));
     let segments = segments.collect::<io::Result<Vec<_>>>()?;
@@ -167,21 +195,11 @@ pub fn write(halt: &Halt, identity: &Identity, patches: &[Patch], file: &File) -
     }
     let notes = notes::of(halt, identity);
     let notes_at = HEADER_BYTES + count * SEGMENT_HEADER_BYTES;
-    let mut words = START.to_vec();
-    words.extend([0, HEADER_BYTES, 0, HEADER_BYTES << 32 | SEGMENT_HEADER_BYTES << 48, count]);
-    words.extend([PT_NOTE, notes_at, 0, 0, notes.len() as u64, 0, 4]);
+    let mut headers = vec![segment_header(elf::PT_NOTE, 0, notes_at, notes.len() as u64, &(0..0))];
     let mut offset = (notes_at + notes.len() as u64).next_multiple_of(PAGE);
     for segment in &segments {
         let range = &segment.mapping.range;
-        words.extend([
-            PT_LOAD | segment.flags() << 32,
-            offset,
-            range.start,
-            0,
-            segment.bytes,
-            range.end - range.start,
-            PAGE,
-        ]);
+        headers.push(segment_header(elf::PT_LOAD, segment.flags(), offset, segment.bytes, range));
         segment.copy(halt, file, offset)?;
         let fits = |it: &&Patch| {
             range.start <= it.address && it.address + it.bytes.len() as u64 <= range.start + segment.bytes
@@ -193,11 +211,10 @@ pub fn write(halt: &Halt, identity: &Identity, patches: &[Patch], file: &File) -
     }
     if let Some(Patch { address, bytes }) = spare {
         let size = (bytes.len() as u64).next_multiple_of(PAGE);
-        words.extend([PT_LOAD | PF_R << 32, offset, *address, 0, size, size, PAGE]);
+        headers.push(segment_header(elf::PT_LOAD, elf::PF_R, offset, size, &(*address..address + size)));
         file.write_all_at(bytes, offset)?;
         offset += size;
     }
-    let headers: Vec<u8> = words.into_iter().flat_map(u64::to_le_bytes).chain(notes).collect();
-    file.write_all_at(&headers, 0)?;
+    file.write_all_at(&[bytes_of(&file_header(count as u16)), bytes_of_slice(&headers), &notes].concat(), 0)?;
     file.set_len(offset)
 }

@@ -68,7 +68,7 @@ pub struct Inspector<'a> {
 }
 
 fn must_stop(blocked: &BlockedSignals, deadline: Option<Instant>) -> bool {
-    blocked.last().and(blocked.termination_signal()).is_some() || deadline.is_some_and(|it| Instant::now() >= it)
+    blocked.poll_termination().is_some() || deadline.is_some_and(|it| Instant::now() >= it)
 }
 
 fn decode(memory: &Memory, address: u64) -> Instruction {

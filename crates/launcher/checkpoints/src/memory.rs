@@ -1,6 +1,7 @@
 //! The memory of a halted process, with the code bytes of its files, which the runtime has patched.
 
 use relive_processes::maps::{self, Mapping};
+use relive_processes::procfs;
 use relive_trace::control::debugger::ThreadView;
 use relive_trace::control::debugger::store_buffer::{Buffer, Buffers};
 use std::fs::File;
@@ -32,7 +33,7 @@ impl Memory {
 
     pub(crate) fn with_mappings(tid: u32, mut mappings: Vec<Mapping>) -> io::Result<Self> {
         mappings.retain(Mapping::is_file);
-        Ok(Self { file: File::options().read(true).write(true).open(format!("/proc/{tid}/mem"))?, mappings })
+        Ok(Self { file: File::options().read(true).write(true).open(procfs::path(tid, "mem"))?, mappings })
     }
 
     /// Fills a prefix of `into`, and returns its length.

@@ -6,9 +6,9 @@
 
 mod snapshot;
 
-use crate::redact::{self, Pattern};
 use relive_binaries::ordered_accesses::OrderedAccesses;
 use relive_processes::maps;
+use relive_processes::redact::{self, Pattern};
 use relive_store::file_store::FileStore;
 use relive_sys::image::address_map::RECORDED_AUXV;
 use relive_trace::control::{

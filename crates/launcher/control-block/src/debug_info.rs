@@ -35,7 +35,7 @@ pub(crate) fn answer(shared: &Arc<ControlBlock>, declared: Option<&Declared>, fo
         let (own, declared, folder) = (Arc::clone(shared), declared.cloned(), folder.to_owned());
         let worker = move || {
             let asked = &own.control().declared;
-            let open = PathBuf::from(format!("/proc/{pid}/fd/{}", asked.descriptor.load(Relaxed)));
+            let open = PathBuf::from(procfs::descriptor_path(pid, asked.descriptor.load(Relaxed)));
             let found = match declared {
                 Some(declared) => declared.in_open_file(&open).map(|found| {
                     asked.has_gaps.fetch_or(found.gap.is_some().into(), Relaxed);

@@ -151,7 +151,7 @@ impl Files {
             }
             FdRequest::Spool => {
                 let spool = relive_trace::spool::spool().ok_or(io::ErrorKind::NotFound)?;
-                File::open(format!("/proc/self/fd/{}", spool.as_raw_fd()))
+                File::open(procfs::own_descriptor_path(&spool))
             }
             FdRequest::Opened => {
                 writing().append(true).create(true).open(self.folder.join(OPENED.trim_start_matches('/')))
@@ -160,7 +160,7 @@ impl Files {
                 let mut label = [0; saved_files::LABEL_BYTES];
                 client.read_exact(&mut label)?;
                 let label = label.split(|&byte| byte == 0).next().unwrap_or_default();
-                self.save_copy(&format!("/proc/{client_pid}/fd/{descriptor}"), label, path)?;
+                self.save_copy(&procfs::descriptor_path(client_pid, descriptor), label, path)?;
                 // The process may have no right to read the file itself: `O_PATH` needs none.
                 File::open("/dev/null")
             }

@@ -8,6 +8,7 @@ mod binary;
 mod flags;
 
 use relive_processes::launch::Runtime;
+use relive_processes::procfs;
 use relive_processes::program_names::Kind;
 use relive_processes::{maps, restrictions};
 use relive_store::saved_files::Executable;
@@ -294,7 +295,7 @@ fn is_git_grep(program: &Path, pid: u32) -> bool {
     if !Kind::RacyInGrep.includes(name(program)) {
         return false;
     }
-    let arguments = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    let arguments = fs::read(procfs::path(pid, "cmdline")).unwrap_or_default();
     arguments.split(|&byte| byte == 0).any(|argument| argument == b"grep")
 }
 

@@ -11,7 +11,6 @@ mod disk_space;
 pub mod fd_server;
 pub mod level;
 pub mod limits;
-pub mod redact;
 pub mod scan_cache;
 
 use control_block::ControlBlock;

@@ -9,12 +9,11 @@
 
 use crate::control_block::ControlBlock;
 use relive_processes::launch::Runtime;
+use relive_processes::private_folder::replace;
 use relive_trace::control::{Control, flag};
 use relive_trace::reader::checksum;
 use relive_trace::scan_cache::{ScanResult, ScanTable};
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -63,7 +62,7 @@ impl ScanCache {
             let all = in_order(&(file.tables)(shared.control()));
             if all.len() > file.loaded_entries {
                 // If this fails, the next session scans the code again.
-                let _ = replace(&file.path, &serialize(&all));
+                let _ = replace(&file.path, serialize(&all));
             }
         }
     }
@@ -122,17 +121,6 @@ fn read(bytes: &[u8], mut load: impl FnMut(usize, u64, &[u32]) -> bool) -> usize
         body = rest;
     }
     taken
-}
-
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let fresh = path.with_extension(std::process::id().to_string());
-    let write =
-        || OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?.write_all(bytes);
-    let done = write().and_then(|()| fs::rename(&fresh, path));
-    if done.is_err() {
-        let _ = fs::remove_file(&fresh);
-    }
-    done
 }
 
 #[cfg(test)]

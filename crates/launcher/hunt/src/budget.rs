@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 const FACTOR_MIN: u32 = 4;
 const FACTOR_MAX: u32 = 30;
 const EXTRA_MAX: Duration = Duration::from_secs(5);
+/// The analyses get one part in this many of the hunt's time.
+const TIME_PARTS: u32 = 5;
 
 #[derive(Debug)]
 pub(super) struct Budget {
@@ -61,7 +63,7 @@ impl Budget {
     /// The time for an analysis of run number `run`, which has just ended. Other schedules show other races, but fewer and fewer.
     pub(super) fn reserve(&mut self, run: u64) -> Option<Duration> {
         // The margin covers the time that it takes to end an analysis.
-        let whole = (self.time / 6).min(self.shortest_run().saturating_mul(self.runs) / 5);
+        let whole = (self.time / (TIME_PARTS + 1)).min(self.shortest_run().saturating_mul(self.runs) / TIME_PARTS);
         let left = whole.saturating_sub(self.spent).min(self.time_left());
         let is_power_of_four = run.is_power_of_two() && run.ilog2().is_multiple_of(2);
         if !is_power_of_four || std::mem::take(&mut self.skips_next) {

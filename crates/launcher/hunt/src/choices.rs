@@ -23,7 +23,8 @@ const TRIALS: u32 = 2;
 const FINAL_TRIALS: u32 = 6;
 /// Without a passing run nothing can be said, so the search for the first one takes longest.
 const FIRST_TRIALS: u32 = 12;
-/// A trial counts as hung after four times the longest passing run, plus this.
+/// A trial counts as hung after this many times the longest passing run, plus the margin.
+const JOB_TRIAL_FACTOR: u32 = 4;
 const JOB_TRIAL_MARGIN: Duration = Duration::from_secs(3);
 
 /// A run's trace, and its calls.
@@ -214,7 +215,7 @@ impl Trials<'_> {
             plan: Plan { choices: Some(self.write(given)?.into()), ..Plan::default() },
             timeout: self
                 .longest_run
-                .map_or(options.timeout, |longest| options.timeout.min(longest * 4 + JOB_TRIAL_MARGIN)),
+                .map_or(options.timeout, |longest| options.timeout.min(longest * JOB_TRIAL_FACTOR + JOB_TRIAL_MARGIN)),
             script: &[],
             given: None,
             changes: None,

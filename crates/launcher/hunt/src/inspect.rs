@@ -4,7 +4,7 @@ use super::edits::preemptions;
 use super::shrink::Pair;
 use super::visit;
 use relive_analyses::logical::LogicalError;
-use relive_analyses::timeline::{collect_events, logged_replay};
+use relive_analyses::timeline::{collect_events, decisive_switch, logged_replay};
 use relive_languages::Language;
 use relive_processes::launch::Runtime;
 use relive_session::replay::{Allow, Ending, Inspection, ReplayError, Replayer};
@@ -151,7 +151,7 @@ pub fn compare(
         }
     }
     if let Some(mark) = &comparison.mark {
-        relive_store::decisive_switch::save(traces[0], mark)?;
+        decisive_switch::save(traces[0], mark)?;
     }
     Ok(comparison)
 }

@@ -340,8 +340,7 @@ impl Job {
             (Some(Hang::Deadlock), _) => Some(Failure::Deadlock),
             (Some(Hang::Timeout), _) => Some(Failure::Timeout),
             (None, manifest::Outcome::Exited(0)) => None,
-            (None, manifest::Outcome::Exited(code)) => Some(Failure::Ended(Outcome::Exited(code.into()))),
-            (None, manifest::Outcome::Killed(signal)) => Some(Failure::Ended(Outcome::Killed(signal.into()))),
+            (None, _) => Some(Failure::Ended(outcome.into())),
         })
     }
 

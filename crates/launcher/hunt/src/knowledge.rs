@@ -1,14 +1,23 @@
 //! What the passing runs of a hunt have shown about the program.
 
 use super::findings::Race;
-use relive_session::record::{Plan, Steering};
+use relive_session::record::{Plan, SEED_PERIOD, Steering};
 use relive_trace::control::scheduler::CHAOS_ACCESSES;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::hash::{DefaultHasher, Hasher};
 use std::time::Duration;
 
 /// A candidate is tried at the first arrival at its instruction, and at later ones up to this.
 const PASSING_MAX: u32 = 7;
+/// The remainder of the seeds that sleep before a racing access. Sleeps cost time, so they get only one.
+const SLEEP_SEED: u64 = 30;
+/// The remainders of the seeds that are steered to an order of races. Each strategy that loses one has others left.
+const ORDER_SEEDS: [u64; 6] = [5, 10, 12, 21, 26, 28];
+/// A failure may need several races to go wrong, so a run is steered to up to this many orders.
+const ORDERS_MAX: u32 = 3;
+/// This many successive seeds get the same races. One of them has the strategy that preempts at those.
+const SEEDS_PER_ROUND: u64 = 8;
+/// A new count of points has one part in this many of the average, so that one odd run changes little.
+const AVERAGE_PARTS: u64 = 4;
 
 /// The numbers of scheduling points and the racing instructions of earlier runs.
 #[derive(Debug, Default)]
@@ -33,7 +42,7 @@ impl Knowledge {
     pub(super) fn add_points(&mut self, counts: &[(u8, u64)]) {
         for &(slot, points) in counts {
             let average = self.points.entry(slot).or_insert(points);
-            *average = (*average * 3 + points).div_ceil(4);
+            *average = (*average * (AVERAGE_PARTS - 1) + points).div_ceil(AVERAGE_PARTS);
         }
     }
 
@@ -94,7 +103,7 @@ impl Knowledge {
     /// The plan of the recording with this seed, if it is one of those that are steered to an order of known races. The
     /// order that was tried least comes first. Once it has been tried, others join it at random.
     pub(super) fn next_order(&mut self, seed: u64, delay: Duration) -> Option<Plan> {
-        if seed % 32 == 30
+        if seed % SEED_PERIOD == SLEEP_SEED
             && let Some(address) = self.sleeps.pop_front()
         {
             return Some(Plan {
@@ -103,16 +112,15 @@ impl Knowledge {
                 ..Plan::default()
             });
         }
-        if !matches!(seed % 16, 5 | 10 | 12) {
+        if !ORDER_SEEDS.contains(&(seed % SEED_PERIOD)) {
             return None;
         }
         let all: Vec<[u64; 2]> = self.orders.keys().copied().collect();
         let (&first, tries) = self.orders.iter_mut().min_by_key(|(_, tries)| **tries)?;
         let mut pairs = vec![first];
-        let mut random = DefaultHasher::new();
-        for _ in 0..*tries % 3 {
-            random.write_u64(seed);
-            let [one, other] = all[random.finish() as usize % all.len()];
+        let mut random = fastrand::Rng::with_seed(seed);
+        for _ in 0..*tries % ORDERS_MAX {
+            let [one, other] = all[random.usize(..all.len())];
             if !pairs.contains(&[one, other]) && !pairs.contains(&[other, one]) {
                 pairs.push([one, other]);
             }
@@ -124,7 +132,7 @@ impl Knowledge {
     /// The plan that passes this knowledge to the recording with this seed. Half of the runs get a single race, so
     /// that a harmless race in a hot loop cannot use up all preemptions.
     pub(super) fn plan(&self, seed: u64) -> Plan {
-        let round = (seed / 8) as usize;
+        let round = (seed / SEEDS_PER_ROUND) as usize;
         let count = if round.is_multiple_of(2) { 1 } else { CHAOS_ACCESSES / 2 };
         let races =
             self.races.iter().cycle().skip(round / 2 % self.races.len().max(1)).take(count.min(self.races.len()));

@@ -66,6 +66,7 @@ const TICK: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
 /// The search for candidates watches all data under locks, so it may take this many times as long as an analysis.
 const CANDIDATES_FACTOR: u32 = 10;
+const CANDIDATES_MARGIN: Duration = Duration::from_secs(5);
 /// The clocks stay slower if they were needed for more than one run in this many, because the trials cost more then.
 const RUNS_PER_TOO_SLOW_RUN: u64 = 8;
 /// A run may hang if it has taken this many times as long as the longest one that has passed, plus the margin.
@@ -272,7 +273,7 @@ fn wait(jobs: &[Job], blocked: &BlockedSignals) -> Option<i32> {
     // After any error the jobs are simply looked at again.
     let _ = poll(&mut sources, Some(&TICK));
     // A signal from the terminal has also reached the programs, whose deaths are then no findings.
-    blocked.last().and(blocked.termination_signal())
+    blocked.poll_termination()
 }
 
 struct Hunt<'a> {
@@ -426,7 +427,7 @@ impl Hunt<'_> {
             }
             return None;
         }
-        let time = (job.elapsed() * CANDIDATES_FACTOR + Duration::from_secs(5)).min(self.budget.time_left());
+        let time = (job.elapsed() * CANDIDATES_FACTOR + CANDIDATES_MARGIN).min(self.budget.time_left());
         (job.run.is_power_of_two() && job.run < self.options.runs).then_some((Analysis::Candidates, time))
     }
 }

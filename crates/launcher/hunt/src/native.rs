@@ -19,7 +19,7 @@ pub(super) fn run(command: &mut Command, time: Duration, blocked: &BlockedSignal
             [child.descriptor(), blocked.descriptor()].map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
         // After any error the process is simply looked at again.
         let _ = poll(&mut sources, Some(&TICK));
-        if let Some(signal) = blocked.last().and(blocked.termination_signal()) {
+        if let Some(signal) = blocked.poll_termination() {
             break Stop::Interrupted(signal);
         }
         if let Some(outcome) = child.try_wait()? {

@@ -18,7 +18,11 @@ const CPU_US_PER_SWITCH: u64 = 256;
 /// A run that is busy at its timeout gets this many times as long as the longest plain run, plus the margin.
 const OVERTIME_FACTOR: u32 = 3;
 const OVERTIME_MARGIN: Duration = Duration::from_secs(1);
+/// A delay must outlast the other threads, so it is this many times the shortest run, plus the minimum.
+const DELAY_FACTOR: u32 = 2;
 const DELAY_MIN: Duration = Duration::from_millis(20);
+/// It must not cause a timeout, so it takes at most one part in this many of the time that a run has to spare.
+const SPARE_TIME_PARTS: u32 = 4;
 /// One run in this many may have stalls or a variation. It uses up no seed either.
 const RUNS_PER_STALLED_RUN: u64 = 3;
 /// If a plain run takes this long, two runs in three may have them, or all if no process has threads. Such a run mostly
@@ -105,8 +109,8 @@ impl Planner {
         summary: &mut Summary,
         shortest_run: Duration,
     ) -> RunPlan<'static> {
-        // The delay must outlast the other threads, and must not cause a timeout.
-        let delay = (shortest_run * 2 + DELAY_MIN).min(options.timeout.saturating_sub(summary.longest_run) / 4);
+        let spare_time = options.timeout.saturating_sub(summary.longest_run);
+        let delay = (shortest_run * DELAY_FACTOR + DELAY_MIN).min(spare_time / SPARE_TIME_PARTS);
         let is_first_with_slow_clocks = summary.clock_divisor.is_some() && self.longest_plain_run.is_none();
         let is_plain = self.runs.is_multiple_of(RUNS_PER_PLAIN_RUN) && !self.is_mpi_job || is_first_with_slow_clocks;
         self.runs += 1;

@@ -1,5 +1,6 @@
 //! A file of words that a hunt shares with the processes of one run.
 
+use relive_processes::procfs;
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::fs::File;
 use std::io;
@@ -19,7 +20,7 @@ impl SharedFile {
 
     /// The path under which the runtime opens the file.
     pub(super) fn path(&self) -> String {
-        format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())
+        procfs::descriptor_path(std::process::id(), self.0.as_raw_fd())
     }
 
     pub(super) fn write(&self, offset: usize, words: impl IntoIterator<Item = u64>) -> io::Result<()> {

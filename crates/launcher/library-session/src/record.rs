@@ -4,24 +4,24 @@ use crate::control::Control;
 use crate::family::Family;
 use crate::trace::TapeFile;
 use crate::{LibraryError, command};
-use relive_control_block::redact::Pattern;
 use relive_processes::binary_id;
 use relive_processes::launch;
 use relive_processes::launch::loading::{NotLoaded, loader_error};
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::{Outcome, Woken};
+use relive_processes::private_folder;
 use relive_processes::program::Program;
+use relive_processes::redact::Pattern;
 use relive_tape::control::{Failure, IS_CLOSED};
 use relive_tape::header::{Ending, Kind, SUFFIX};
 use relive_tape::{part_id, rpc};
 use relive_trace::layout::FORMAT_VERSION;
 use relive_trace::library::Part;
-use relive_trace::manifest::{self, Text};
+use relive_trace::manifest::Text;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -165,10 +165,7 @@ fn run(part: &mut Part, options: &RecordOptions<'_>) -> Result<Outcome, LibraryE
     part.interrupted = held.termination_signal().map(|signal| signal as u8);
     part.stopped = control.reported().map(|reported| reported.message);
     part.ended_ms = Some(now_ms());
-    part.outcome = Some(match outcome {
-        Outcome::Exited(code) => manifest::Outcome::Exited(code as u8),
-        Outcome::Killed(signal) => manifest::Outcome::Killed(signal as u8),
-    });
+    part.outcome = Some(outcome.stored());
     Ok(outcome)
 }
 
@@ -191,10 +188,6 @@ fn trim(files: &[TapeFile], folder: &Path) {
             continue;
         }
         // The process may still run and be in the middle of a record, so it keeps the old file.
-        let copy = folder.join(format!(".{}.new", file.name));
-        let created = File::options().write(true).create(true).truncate(true).mode(0o600).open(&copy);
-        if created.and_then(|mut tape| tape.write_all(&file.bytes)).and_then(|()| fs::rename(&copy, &path)).is_err() {
-            let _ = fs::remove_file(&copy);
-        }
+        let _ = private_folder::replace(&path, &file.bytes);
     }
 }

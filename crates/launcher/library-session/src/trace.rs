@@ -1,10 +1,10 @@
 //! A trace of the library level, read into memory and verified.
 
 use crate::LibraryError;
+use relive_processes::launch::supervise::Outcome;
 use relive_tape::header::{self, Header, Kind};
 use relive_tape::{access, part_id, rpc};
 use relive_trace::library::{self, Part};
-use relive_trace::manifest::Outcome;
 use relive_trace::reader::checksum;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -206,10 +206,7 @@ impl LibraryTrace {
 
     /// The exit status for `parts` together: that of the first one that failed.
     pub fn exit_status(parts: &[&Part]) -> u8 {
-        let status = |outcome| match outcome {
-            Outcome::Exited(code) => code,
-            Outcome::Killed(signal) => signal.wrapping_add(128),
-        };
+        let status = |outcome| Outcome::from(outcome).exit_status();
         // A server that the user has stopped has not failed, and must not hide the status of its client.
         let counts = |part: &&&Part| part.interrupted.is_none() || parts.iter().all(|part| part.interrupted.is_some());
         parts.iter().filter(counts).filter_map(|part| part.outcome).map(status).find(|&status| status != 0).unwrap_or(0)

@@ -88,14 +88,7 @@ fn external_end(part: &Part) -> Option<String> {
 /// Whether a process has exited completely. If only its main thread has exited, it shows as a zombie while the other
 /// threads run.
 fn is_gone(pid: u32) -> bool {
-    !procfs::alive(pid) && std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count) <= 1
-}
-
-fn describe(outcome: Outcome) -> String {
-    match outcome {
-        Outcome::Exited(code) => format!("exited with {code}"),
-        Outcome::Killed(signal) => format!("was killed by {}", signals::name(signal)),
-    }
+    !procfs::alive(pid) && procfs::threads(pid).map_or(0, Iterator::count) <= 1
 }
 
 /// The failure that a process has reported, if any.
@@ -241,15 +234,12 @@ impl<'a> Watchdog<'a> {
 fn conclude(running: &[Running<'_>]) -> Verdict {
     let mut verdict = Verdict::AsRecorded;
     for Running { part, outcome, .. } in running {
-        let recorded = part.outcome.map(|outcome| match outcome {
-            manifest::Outcome::Exited(code) => Outcome::Exited(code.into()),
-            manifest::Outcome::Killed(signal) => Outcome::Killed(signal.into()),
-        });
+        let recorded = part.outcome.map(Outcome::from);
         match (external_end(part), recorded, *outcome) {
             (Some(why), ..) => verdict = Verdict::RecordingEnds(why),
             (None, Some(recorded), Some(replayed)) if recorded != replayed => {
                 let program = part.command[0].as_path().display().to_string();
-                let (program, replayed, recorded) = (program.escape_debug(), describe(replayed), describe(recorded));
+                let (program, replayed, recorded) = (program.escape_debug(), replayed.describe(), recorded.describe());
                 return diverged(format!("{program} {replayed}, but {recorded} in the recording"));
             }
             _ => {}

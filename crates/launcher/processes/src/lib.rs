@@ -13,6 +13,7 @@ pub mod private_folder;
 pub mod procfs;
 pub mod program;
 pub mod program_names;
+pub mod redact;
 pub mod restrictions;
 pub mod sampler;
 pub mod shell;

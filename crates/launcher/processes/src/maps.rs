@@ -2,11 +2,11 @@
 //!
 //! The runtime cannot allocate, so it reads its own mappings with `relive_sys::linux::maps`.
 
+use crate::procfs;
 use relive_debuginfo::stacks::RawModule;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::ops::Range;
-use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -87,7 +87,7 @@ impl Mapping {
 /// # Errors
 /// If the process is gone, or `/proc` refuses access.
 pub fn of(pid: u32) -> io::Result<Vec<Mapping>> {
-    read(&format!("/proc/{pid}/maps"))
+    read(&procfs::path(pid, "maps"))
 }
 
 /// The mappings of this process. Its own ID would be wrong if `/proc` belongs to another PID namespace.
@@ -115,7 +115,7 @@ pub fn code_files(pid: u32, except: &[&Path]) -> Vec<PathBuf> {
 /// The path that a mapping of the file at `path` has. Unlike `realpath` this follows a link to a memfd.
 fn shown_path(path: &Path) -> Option<PathBuf> {
     let file = File::open(path).ok()?;
-    Some(without_deleted(&fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?))
+    Some(without_deleted(&fs::read_link(procfs::own_descriptor_path(&file)).ok()?))
 }
 
 fn without_deleted(path: &Path) -> PathBuf {

@@ -5,7 +5,7 @@ use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 
 const MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
@@ -55,6 +55,18 @@ pub fn create_file(path: &Path) -> io::Result<File> {
 /// If the file cannot be written.
 pub fn write(path: &Path, contents: impl AsRef<[u8]>) -> io::Result<()> {
     create_file(path)?.write_all(contents.as_ref())
+}
+
+/// Replaces the file `path` atomically. A process that has the old one open keeps it.
+///
+/// # Errors
+/// If the new file cannot be written or renamed. It is then removed.
+pub fn replace(path: &Path, contents: impl AsRef<[u8]>) -> io::Result<()> {
+    let mut fresh = NamedTempFile::new_in(path.parent().ok_or(io::ErrorKind::InvalidInput)?)?;
+    admit_owner(fresh.path(), FILE_MODE)?;
+    fresh.write_all(contents.as_ref())?;
+    fresh.persist(path)?;
+    Ok(())
 }
 
 /// Creates the folder `path` and its parents, as far as they are missing.

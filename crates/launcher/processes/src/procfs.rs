@@ -1,12 +1,18 @@
 //! Reads the state of other processes and their threads from `/proc`.
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use std::ffi::{OsStr, OsString};
+use std::fmt::Display;
 use std::fs;
-use std::path::Path;
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// `USER_HZ`, the unit of CPU time in `/proc`. It is the same on every Linux system.
 const TICKS_PER_SECOND: u32 = 100;
+/// The position of `starttime` among the [`fields`] of a `stat` file.
+const START_TIME: usize = 19;
 
 /// The state of a thread, as the kernel's letter, and the CPU time it used, in clock ticks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,27 +35,45 @@ impl ThreadState {
     }
 }
 
+/// The path of a `file` of the process or thread `pid`.
+pub fn path(pid: u32, file: &str) -> String {
+    format!("/proc/{pid}/{file}")
+}
+
+/// The path by which any process can open a `descriptor` of `pid` again.
+pub fn descriptor_path(pid: u32, descriptor: impl Display) -> String {
+    format!("/proc/{pid}/fd/{descriptor}")
+}
+
+/// The path by which this process can open `file` again, even if `/proc` belongs to another PID namespace.
+pub fn own_descriptor_path(file: &impl AsRawFd) -> String {
+    format!("/proc/self/fd/{}", file.as_raw_fd())
+}
+
+/// The target of a link such as `exe` or `cwd`.
+pub fn link(pid: u32, name: &str) -> Option<PathBuf> {
+    fs::read_link(path(pid, name)).ok()
+}
+
 /// Whether the process exists and is not a zombie.
 pub fn alive(pid: u32) -> bool {
-    parse_stat(&format!("/proc/{pid}/stat")).is_some_and(|state| !matches!(state.letter, 'Z' | 'X'))
+    parse_stat(&path(pid, "stat")).is_some_and(|state| !matches!(state.letter, 'Z' | 'X'))
 }
 
 /// Whether there is a process with this id, even a zombie. Unlike [`alive`], this reads no file.
 pub fn exists(pid: u32) -> bool {
-    let pid = rustix::process::Pid::from_raw(pid.cast_signed());
-    pid.is_some_and(|pid| rustix::process::test_kill_process(pid).is_ok())
+    Pid::from_raw(pid.cast_signed()).is_some_and(|pid| test_kill_process(pid).is_ok())
 }
 
 /// Whether no process of any user has this id.
 pub fn is_gone(pid: u32) -> bool {
-    let pid = rustix::process::Pid::from_raw(pid.cast_signed());
-    pid.is_some_and(|pid| rustix::process::test_kill_process(pid) == Err(rustix::io::Errno::SRCH))
+    Pid::from_raw(pid.cast_signed()).is_some_and(|pid| test_kill_process(pid) == Err(rustix::io::Errno::SRCH))
 }
 
 /// Whether the process runs and did not start before this one, as is true of every recorded process.
 pub fn runs_and_is_younger(pid: u32) -> bool {
-    let start_time = |fields: &[String]| fields.get(19)?.parse::<u64>().ok();
-    let Some(stat) = fields(&format!("/proc/{pid}/stat")) else { return false };
+    let start_time = |fields: &[String]| fields.get(START_TIME)?.parse::<u64>().ok();
+    let Some(stat) = fields(&path(pid, "stat")) else { return false };
     // A process whose main thread has exited is a zombie with more than one thread.
     let has_ended =
         matches!(stat.first().map(String::as_str), Some("Z" | "X")) && stat.get(17).is_some_and(|n| n == "1");
@@ -57,9 +81,14 @@ pub fn runs_and_is_younger(pid: u32) -> bool {
     !has_ended && pid != std::process::id() && is_younger()
 }
 
+/// When the process started, in clock ticks since the boot.
+pub fn start_time(pid: u32) -> Option<String> {
+    fields(&path(pid, "stat"))?.into_iter().nth(START_TIME)
+}
+
 /// The name of a process, as `ps` shows it.
 pub fn name(pid: u32) -> String {
-    let name = fs::read(format!("/proc/{pid}/comm")).unwrap_or_else(|_| b"?".to_vec());
+    let name = fs::read(path(pid, "comm")).unwrap_or_else(|_| b"?".to_vec());
     String::from_utf8_lossy(name.strip_suffix(b"\n").unwrap_or(&name)).into_owned()
 }
 
@@ -89,8 +118,35 @@ pub fn thread_state(pid: u32, tid: u32) -> Option<ThreadState> {
 
 /// Returns the current parent of a process, or `None` if it has none or is gone.
 pub fn parent(pid: u32) -> Option<u32> {
-    let parent = fields(&format!("/proc/{pid}/stat"))?.get(1)?.parse().ok()?;
+    let parent = fields(&path(pid, "stat"))?.get(1)?.parse().ok()?;
     (parent > 0).then_some(parent)
+}
+
+/// `pid`, its parent, and so on.
+pub fn ancestors(pid: u32) -> impl Iterator<Item = u32> {
+    std::iter::successors(Some(pid), |&pid| parent(pid))
+}
+
+/// The NUL-terminated strings in a file of `/proc/PID`.
+pub fn words_of(pid: u32, file: &str) -> Vec<OsString> {
+    let bytes = fs::read(path(pid, file)).unwrap_or_default();
+    let words = bytes.strip_suffix(b"\0").into_iter().flat_map(|words| words.split(|&byte| byte == 0));
+    words.map(|word| OsStr::from_bytes(word).to_owned()).collect()
+}
+
+/// The environment with which a process was started.
+pub fn variables_of(pid: u32) -> Vec<(OsString, OsString)> {
+    let split = |entry: OsString| {
+        let (name, value) = entry.as_bytes().split_at(entry.as_bytes().iter().position(|&byte| byte == b'=')?);
+        Some((OsStr::from_bytes(name).to_owned(), OsStr::from_bytes(&value[1..]).to_owned()))
+    };
+    words_of(pid, "environ").into_iter().filter_map(split).collect()
+}
+
+/// The ids of the threads of a process; `None` if it is gone.
+pub fn threads(pid: u32) -> Option<impl Iterator<Item = u32>> {
+    let tasks = fs::read_dir(path(pid, "task")).ok()?;
+    Some(tasks.filter_map(|task| task.ok()?.file_name().to_str()?.parse().ok()))
 }
 
 /// The descendants of `ancestor`, zombies included, each with the state of its main thread and the CPU time of all.
@@ -108,7 +164,7 @@ pub fn descendants(ancestor: u32, except: &[u32]) -> Vec<(u32, ThreadState)> {
         family.extend(all.iter().filter(|&&(_, parent)| parent == member).map(|&(pid, _)| pid));
         next += 1;
     }
-    family[1..].iter().filter_map(|&pid| Some((pid, parse_stat(&format!("/proc/{pid}/stat"))?))).collect()
+    family[1..].iter().filter_map(|&pid| Some((pid, parse_stat(&path(pid, "stat"))?))).collect()
 }
 
 /// Returns the fields of a `stat` file after the command name, which may itself contain spaces and parentheses.
@@ -125,24 +181,30 @@ fn parse_stat(path: &str) -> Option<ThreadState> {
     Some(ThreadState { letter: fields.first()?.chars().next()?, ticks: number(11)? + number(12)? })
 }
 
+/// The first word after `key` in a file that has a line for each key.
+fn value(path: &str, key: &str) -> Option<String> {
+    let text = fs::read_to_string(path).ok()?;
+    text.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next().map(str::to_owned)
+}
+
+/// Reads a number of kilobytes from a `file` of process `pid`, and returns it in bytes.
+pub fn memory_bytes(pid: u32, file: &str, key: &str) -> Option<u64> {
+    Some(value(&path(pid, file), key)?.parse::<u64>().ok()? * 1024)
+}
+
 /// Returns how many bytes a process has written to any descriptor (`wchar`), or 0 if `/proc` does not say.
 pub fn bytes_written(pid: u32) -> u64 {
-    let text = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
-    text.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok()).unwrap_or(0)
+    value(&path(pid, "io"), "wchar:").and_then(|count| count.parse().ok()).unwrap_or(0)
 }
 
 /// Returns the mask of signals that this process ignores, with bit 0 for signal 1. Returns 0 if `/proc` does not say.
 pub fn ignored_signals() -> u64 {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+    value("/proc/self/status", "SigIgn:").and_then(|mask| u64::from_str_radix(&mask, 16).ok()).unwrap_or(0)
 }
 
 /// Whether a debugger is attached to the process.
 pub fn is_traced(pid: u32) -> bool {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let tracer = status.lines().find_map(|line| line.strip_prefix("TracerPid:"));
-    tracer.is_some_and(|tracer| tracer.trim() != "0")
+    value(&path(pid, "status"), "TracerPid:").is_some_and(|tracer| tracer != "0")
 }
 
 /// The system call a sleeping thread is in; `None` while it runs.
@@ -150,7 +212,8 @@ pub fn system_call(pid: u32, tid: u32) -> Option<SystemCall> {
     let text = fs::read_to_string(format!("/proc/{pid}/task/{tid}/syscall")).ok()?;
     let fields: Vec<&str> = text.split_ascii_whitespace().collect();
     let hex = |index: usize| u64::from_str_radix(fields.get(index)?.strip_prefix("0x")?, 16).ok();
-    Some(SystemCall { number: fields.first()?.parse().ok()?, first_argument: hex(1)?, stack: hex(7)?, pc: hex(8)? })
+    let arguments = [hex(1)?, hex(2)?, hex(3)?, hex(4)?];
+    Some(SystemCall { number: fields.first()?.parse().ok()?, arguments, stack: hex(7)?, pc: hex(8)? })
 }
 
 /// The system call in which a thread is blocked, from `/proc/PID/task/TID/syscall`.
@@ -158,8 +221,8 @@ pub fn system_call(pid: u32, tid: u32) -> Option<SystemCall> {
 pub struct SystemCall {
     /// The system call number; -1 if the thread is blocked outside any system call.
     pub number: i64,
-    /// The first argument.
-    pub first_argument: u64,
+    /// The first four arguments.
+    pub arguments: [u64; 4],
     /// Stack pointer.
     pub stack: u64,
     /// Program counter.
@@ -180,7 +243,7 @@ mod tests {
         {
             std::thread::yield_now();
         }
-        assert_eq!(system_call(pid, pid).unwrap().first_argument, 0);
+        assert_eq!(system_call(pid, pid).unwrap().arguments[0], 0);
         child.kill().unwrap();
         while alive(pid) {
             std::thread::yield_now();

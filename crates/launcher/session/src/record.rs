@@ -19,6 +19,7 @@ pub use chaos::{Chaos, Plan, Steering, job_seed_with_buffering, random_seed};
 pub(crate) use closing::{Cut, finish, hidden_warnings};
 pub use error::RecordError;
 pub use memory::Memory;
+pub use strategies::SEED_PERIOD;
 
 use crate::mpi::NestedJob;
 use crate::mpi::{Keeper, Member};
@@ -29,7 +30,6 @@ use relive_control_block::control_block::{ControlBlock, Setup};
 use relive_control_block::fd_server::FdServer;
 use relive_control_block::level::Choice;
 use relive_control_block::limits::{self, Limit, Limits};
-use relive_control_block::redact::{self, Pattern};
 use relive_control_block::{Service, scan_cache};
 use relive_processes::cpu_features::{self, CpuLevel};
 use relive_processes::launch::signals::BlockedSignals;
@@ -37,6 +37,7 @@ use relive_processes::launch::starter::{self, Start};
 use relive_processes::launch::supervise::{Outcome, SupervisedChild};
 use relive_processes::launch::{self, Launch, Runtime};
 use relive_processes::program::Program;
+use relive_processes::redact::{self, Pattern};
 use relive_processes::{binary_id, cpuid};
 use relive_store::data_file::{self, Series};
 use relive_store::file_store::{self, FileStore};
@@ -274,7 +275,7 @@ fn record_as(
     scan_cache.save(&shared);
     manifest.libraries.extend(memory.libraries());
     if let Some(rank) = &mut manifest.mpi {
-        rank.terminated = blocked.last().and(blocked.termination_signal()).is_some();
+        rank.terminated = blocked.poll_termination().is_some();
     }
     let met = shared.loaded_accesses(&accesses);
     manifest.accesses = met.to_manifest();

@@ -7,9 +7,8 @@ use relive_eventlog::{file, ticks};
 use relive_processes::private_folder;
 use relive_processes::procfs;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -37,12 +36,6 @@ pub struct EventLogs {
 
 fn key(digest: u128) -> String {
     format!("{:x}-{}-{digest:x}", file::VERSION, env!("CARGO_PKG_VERSION"))
-}
-
-fn create_private(path: &Path, contents: &[u8]) -> io::Result<()> {
-    // A process of an earlier attempt may still have the old file mapped.
-    let _ = fs::remove_file(path);
-    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?.write_all(contents)
 }
 
 impl EventLogs {
@@ -96,7 +89,7 @@ impl EventLogs {
     pub fn keep(&mut self, trace: &Path, digest: u128) {
         let (summary, kept) = (Summary { key: key(digest), ends_early: self.ends_early.clone() }, trace.join(KEPT));
         let move_to_trace = || {
-            create_private(&self.folder.join(SUMMARY), &serde_json::to_vec(&summary)?)?;
+            private_folder::write(&self.folder.join(SUMMARY), serde_json::to_vec(&summary)?)?;
             let _ = fs::remove_dir_all(&kept);
             fs::rename(&self.folder, &kept)
         };
@@ -120,9 +113,10 @@ impl Drop for EventLogs {
 /// If the file cannot be created.
 pub fn start(path: &Path) -> io::Result<()> {
     if let Ok(boot) = fs::read("/proc/sys/kernel/random/boot_id") {
-        create_private(&path.with_extension("clock"), &boot)?;
+        private_folder::write(&path.with_extension("clock"), &boot)?;
     }
-    create_private(path, &file::header(ticks_per_ms()))
+    // A process of that attempt may still have the old file mapped, so this makes a new one.
+    private_folder::write(path, file::header(ticks_per_ms()))
 }
 
 /// Measures the frequency of the time stamp counter, to about four digits.

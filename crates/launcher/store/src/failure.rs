@@ -151,9 +151,8 @@ impl Tree<'_> {
             return process_tree::outcome(self.recording, process);
         }
         match self.recording.manifest.outcome? {
-            manifest::Outcome::Exited(code) => Some(Outcome::Exited(code.into())),
-            manifest::Outcome::Killed(signal) if is_crash_signal(signal.into()) => Some(Outcome::Killed(signal.into())),
-            manifest::Outcome::Killed(_) => None,
+            manifest::Outcome::Killed(signal) if !is_crash_signal(signal.into()) => None,
+            outcome => Some(outcome.into()),
         }
     }
 

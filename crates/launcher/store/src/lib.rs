@@ -8,7 +8,6 @@ pub mod checksums;
 pub mod compression;
 pub mod cutting;
 pub mod data_file;
-pub mod decisive_switch;
 mod entries;
 pub mod event_log;
 pub mod failure;

@@ -3,15 +3,15 @@
 //! The file is derived. Its checksum covers its contents and the recording, so it fits no other trace.
 
 use relive_order::hash::ByteChecksum;
+use relive_processes::private_folder;
 use relive_trace::control::search::{HOLDS_MAX, Hold, SITES_MAX, Search};
 use relive_trace::recording::Recording;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
-use tempfile::NamedTempFile;
 
 /// The name of the file in the trace's folder.
 pub const FILE: &str = "solution.json";
@@ -120,10 +120,7 @@ impl Solution {
     pub fn save(&self, folder: &Path, recording: &Recording) -> io::Result<()> {
         let stored =
             Stored { version: VERSION, checksum: self.checksum(recording), solution: serde_json::to_value(self)? };
-        let mut file = NamedTempFile::new_in(folder)?;
-        file.write_all(&serde_json::to_vec(&stored)?)?;
-        file.persist(folder.join(FILE))?;
-        Ok(())
+        private_folder::replace(&folder.join(FILE), serde_json::to_vec(&stored)?)
     }
 
     fn checksum(&self, recording: &Recording) -> u32 {

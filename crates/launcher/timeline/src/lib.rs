@@ -29,4 +29,4 @@ pub use build::{BuildError, EVENTS_MAX};
 pub use model::Timeline;
 pub use names::{frame_json, shown_frames};
 pub use schedule::{Scales, Schedule};
-pub use text::printable;
+pub use text::{printable, share};

@@ -150,8 +150,8 @@ impl Schedule {
     /// The event of another track that `event` depends on.
     pub(crate) fn cause(&self, timeline: &Timeline, event: u32) -> Option<u32> {
         let (own, cause) = (timeline.event(event), self.causes[event as usize]);
-        let other = timeline.events.get(cause as usize).filter(|_| !own.kind.accumulates())?;
-        (other.track != own.track).then_some(cause)
+        let other = timeline.events.get(cause as usize)?;
+        (!own.kind.accumulates() && other.track != own.track).then_some(cause)
     }
 
     /// The cause that has delayed `event`, if any.

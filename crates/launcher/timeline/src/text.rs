@@ -29,7 +29,7 @@ pub(crate) fn duration(nanoseconds: u64) -> String {
 
 /// `part` as a fraction of `whole`.
 #[expect(clippy::cast_precision_loss, reason = "a share needs few digits")]
-pub(crate) fn share(part: u64, whole: u64) -> f64 {
+pub fn share(part: u64, whole: u64) -> f64 {
     if whole == 0 { 0.0 } else { part as f64 / whole as f64 }
 }
 

@@ -11,7 +11,6 @@ use crate::{embedded, message, output};
 use anyhow::{Context, Result};
 use relive_checkpoints::arguments::arguments_of;
 use relive_hunt::{Doubt, Failure, Found, Shrunk};
-use relive_processes::launch::signals;
 use relive_processes::launch::supervise::Outcome;
 use relive_session::mpi::JobTrace;
 use relive_session::replay::{Allow, Replayer};
@@ -71,23 +70,16 @@ fn show_output([stdout, stderr]: &[PathBuf; 2], options: &HuntArgs) -> Result<()
     Ok(())
 }
 
-fn ended(outcome: Outcome) -> String {
-    match outcome {
-        Outcome::Exited(code) => format!("exited with {code}"),
-        Outcome::Killed(signal) => format!("was killed by {}", signals::name(signal)),
-    }
-}
-
 /// The kind of a failure, and a sentence. Only the replay shows whether the processes of a run that took too long wait for each other.
 fn describe(failure: Failure, locks: Option<&Report>, options: &HuntArgs) -> (&'static str, String) {
     match failure {
-        Failure::Ended(outcome @ Outcome::Exited(_)) => ("exit", format!("the program {}", ended(outcome))),
-        Failure::Ended(outcome) => ("signal", format!("the program {}", ended(outcome))),
+        Failure::Ended(outcome @ Outcome::Exited(_)) => ("exit", format!("the program {}", outcome.describe())),
+        Failure::Ended(outcome) => ("signal", format!("the program {}", outcome.describe())),
         Failure::Timeout if !locks.is_some_and(Report::has_deadlock) => {
             ("timeout", format!("the program took over {}", humantime::format_duration(options.timeout)))
         }
         Failure::Deadlock | Failure::Timeout => ("deadlock", "the program deadlocked".to_owned()),
-        Failure::Check(outcome) => ("check", format!("the check {}", ended(outcome))),
+        Failure::Check(outcome) => ("check", format!("the check {}", outcome.describe())),
         Failure::Race => ("race", "the program has a data race".to_owned()),
     }
 }
@@ -106,7 +98,7 @@ fn name_process(folder: &Path, locks: Option<&Report>, limit: Limit) -> Option<(
     let number = process.number;
     let arguments = process.arguments.or_else(|| limit.within(|| Ok(arguments_of(replayer, number)?)).ok());
     let arguments = arguments.unwrap_or_else(|| process.program.iter().map(OsString::from).collect());
-    let ending = process.outcome.map_or("did not end".to_owned(), ended);
+    let ending = process.outcome.map_or("did not end".to_owned(), Outcome::describe);
     if number != 0 {
         let words = printable(output::command(arguments.iter().map(AsRef::as_ref)));
         message::say(format_args!("process {number} {ending}: {words}"));

@@ -6,7 +6,6 @@ use crate::recorder::args::{Level, RecordArgs};
 use crate::recorder::{create_named, record_into, report_choice};
 use crate::{describe, message, output};
 use anyhow::{Context, Result, anyhow, bail};
-use relive_processes::launch::supervise::Outcome;
 use relive_processes::program::Program;
 use relive_session::mpi::{
     JobError, JobTrace, Launcher, Linked, Member, Output, create_rank_folder, find_program, linked,
@@ -14,7 +13,7 @@ use relive_session::mpi::{
 use relive_session::record::Chaos;
 use relive_store::Store;
 use relive_trace::job;
-use relive_trace::manifest::{self, Hang, Manifest};
+use relive_trace::manifest::{Hang, Manifest};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -184,10 +183,7 @@ fn record_with_launcher(launcher: Launcher, options: &RecordArgs) -> Result<u8> 
     if ran.has_timed_out && !options.quiet {
         message::say("the job reached the timeout, and was ended");
     }
-    job.outcome = Some(match ran.outcome {
-        Outcome::Exited(code) => manifest::Outcome::Exited(code as u8),
-        Outcome::Killed(signal) => manifest::Outcome::Killed(signal as u8),
-    });
+    job.outcome = Some(ran.outcome.stored());
     job.ended_ms = SystemTime::UNIX_EPOCH.elapsed().ok().map(|now| now.as_millis() as u64);
     write(&job)?;
     match JobTrace::open(&folder) {

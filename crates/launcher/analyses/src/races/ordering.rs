@@ -3,18 +3,27 @@
 //!
 //! Most other races exist only because these accesses are unordered. Ordering those as well would slow later recordings
 //! down and change nothing.
+//!
+//! Frozen: only `--learn` and the lists of `--learnt` need it. It is kept for those released flags, and gets fixes only.
 
-use super::Detector;
 use super::identify::Identification;
-use super::scratch::Scratch;
-use super::{Pass, RaceAnalysis, WatchedLines};
+use super::scratch::{Scratch, take_result_files};
+use super::{Detector, Pass, RaceAnalysis, WatchedLines};
 use relive_binaries::ordered_accesses::OrderedAccesses;
 use relive_race_reports::Options;
 use relive_race_reports::raw::RawReport;
 use relive_session::replay::{Ending, ReplayError};
+use relive_store::recorded_paths::RecordedPaths;
 use relive_trace::manifest::{Accesses, Level};
+use relive_trace::races::{ORDERED_ACCESS, word};
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+/// How many plain replays must succeed when the analysis decides whether `--learn` records again.
+const PLAIN_REPLAYS: usize = 3;
 
 /// The result of replaying without the race detector.
 #[derive(Clone, Copy, Debug)]
@@ -71,14 +80,9 @@ impl Detector {
         (!replays).then_some(&self.replayer.recording().manifest.accesses)
     }
 
-    /// Replays up to `times` times without the detector, and stops at the first divergence. A plain replay reveals a
-    /// stuck spin within seconds. Under the detector that takes minutes, because a thread may be slow for other
-    /// reasons.
-    pub(super) fn plain_replays(
-        &self,
-        times: usize,
-        on_pass: &mut dyn FnMut(Pass),
-    ) -> Result<PlainReplay, ReplayError> {
+    /// Replays without the detector, and stops at the first divergence. A plain replay reveals a stuck spin within
+    /// seconds. Under the detector that takes minutes, because a thread may be slow for other reasons.
+    pub(super) fn plain_replays(&self, on_pass: &mut dyn FnMut(Pass)) -> Result<PlainReplay, ReplayError> {
         let policy = self.replayer.first_policy();
         if self.replayer.recording().manifest.level != Level::Atomics {
             return Ok(PlainReplay::Unknown);
@@ -87,6 +91,7 @@ impl Detector {
             return Ok(PlainReplay::AsRecorded);
         }
         on_pass(Pass::Plain);
+        let times = if self.is_learning { PLAIN_REPLAYS } else { 1 };
         for _ in 0..times {
             match self.replayer.run(&policy, Some(&mut io::sink()))?.ending {
                 Ending::Diverged(report) => return Ok(PlainReplay::Diverges { stuck_spin: report.stuck_spin }),
@@ -95,5 +100,39 @@ impl Detector {
             }
         }
         Ok(PlainReplay::AsRecorded)
+    }
+}
+
+impl Scratch {
+    /// Returns the accesses to order that the identification pass found. Normally these are only the accesses whose
+    /// order implies that of the other racing ones. If `known` already contains all of them, every racing access is
+    /// added.
+    pub(super) fn read_accesses(
+        &self,
+        known: Option<&[Accesses]>,
+        recorded: &RecordedPaths,
+    ) -> io::Result<OrderedAccesses> {
+        let (mut learnt, mut all) = (OrderedAccesses::default(), OrderedAccesses::default());
+        for words in take_result_files(&self.0, ORDERED_ACCESS)? {
+            let mut paths: BTreeMap<u64, Vec<u8>> = BTreeMap::new();
+            for record in words.as_chunks::<{ word::COUNT }>().0 {
+                match *record {
+                    [word::FILE_PATH, file, part] => paths.entry(file).or_default().extend(part.to_le_bytes()),
+                    [word::RACED, file, at] => _ = all.add([[file, at]]),
+                    [_, file, at] => _ = learnt.add([[file, at]]),
+                }
+            }
+            for (file, path) in paths {
+                let end = path.iter().position(|byte| *byte == 0).unwrap_or(path.len());
+                let path = Path::new(OsStr::from_bytes(&path[..end]));
+                let path = recorded.path(path).unwrap_or_else(|| path.to_owned());
+                learnt.set_path(file, &path);
+                all.set_path(file, &path);
+            }
+        }
+        if known.is_some_and(|known| OrderedAccesses::from_manifest(known).merge(&learnt) == 0) {
+            learnt.merge(&all);
+        }
+        Ok(learnt)
     }
 }

@@ -4,6 +4,7 @@
 use relive_debuginfo::sources::Lacking;
 use relive_debuginfo::stacks::RawModule;
 use relive_processes::launch::signals::BlockedSignals;
+use relive_processes::procfs;
 use relive_race_reports::Options;
 use relive_race_reports::classify::{Class, Classifier};
 use relive_session::replay::Replayer;
@@ -13,7 +14,6 @@ use relive_trace::races::queries::{ATOMIC_MOVES, CHUNK_BYTES, END, HEADER_WORDS,
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::os::fd::AsRawFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -34,7 +34,7 @@ impl QueryServer {
     pub(super) fn start(folder: &Path, replayer: &Replayer) -> io::Result<Self> {
         // The folder's path may be too long for a socket address.
         let folder = File::open(folder)?;
-        let listener = UnixListener::bind(format!("/proc/self/fd/{}/{SOCKET}", folder.as_raw_fd()))?;
+        let listener = UnixListener::bind(format!("{}/{SOCKET}", procfs::own_descriptor_path(&folder)))?;
         let mut server = Self { listener: listener.try_clone()?, thread: None, lacking: Arc::default() };
         let lacking = Arc::clone(&server.lacking);
         let sources = source_facts::open(replayer.folder(), replayer.recording()).for_thread();

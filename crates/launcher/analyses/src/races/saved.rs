@@ -7,14 +7,14 @@ use super::{RaceAnalysis, WatchedLines};
 use iced_x86::{Decoder, DecoderOptions};
 use relive_debuginfo::code::{CodeFile, INSTRUCTION_BYTES_MAX};
 use relive_debuginfo::stacks::RawModule;
+use relive_processes::private_folder;
 use relive_race_reports::Report;
 use relive_race_reports::raw::{RawAccess, RawReport};
 use relive_race_reports::report::{Access, Race};
 use relive_timeline::source::Mark;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io;
 use std::path::Path;
 
 /// The name of the file in the trace's folder.
@@ -76,11 +76,7 @@ impl SavedRaces {
     /// # Errors
     /// Any I/O error.
     pub fn save(&self, folder: &Path) -> io::Result<()> {
-        let text = serde_json::to_string(self)?;
-        let new = folder.join(format!("{FILE}.{}", std::process::id()));
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        let written = file.write_all(text.as_bytes()).and_then(|()| fs::rename(&new, folder.join(FILE)));
-        written.inspect_err(|_| _ = fs::remove_file(&new))
+        private_folder::replace(&folder.join(FILE), serde_json::to_vec(self)?)
     }
 
     /// Reads the races of the last analysis from the trace `folder`, if they were saved.

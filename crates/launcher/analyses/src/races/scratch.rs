@@ -2,7 +2,6 @@
 
 use super::queries::QueryServer;
 use crate::races::{WatchedLines, library_internal};
-use relive_binaries::ordered_accesses::OrderedAccesses;
 use relive_processes::private_folder;
 use relive_processes::procfs;
 use relive_race_reports::locate::located;
@@ -10,14 +9,11 @@ use relive_race_reports::raw::{RawRace, RawReport, RawUnobserved};
 use relive_race_reports::{images, wire};
 use relive_session::replay::Replayer;
 use relive_store::recorded_paths::RecordedPaths;
-use relive_trace::manifest::Accesses;
-use relive_trace::races::{ORDERED_ACCESS, RESULTS, WATCH, word};
+use relive_trace::races::{RESULTS, WATCH, word};
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
-use std::ffi::OsStr;
 use std::fs::{self};
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -94,38 +90,6 @@ impl Scratch {
         let words = bytes.chain(meant).chain(relaxed).chain(counted).chain(follows).flatten();
         let bytes: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
         fs::write(self.0.join(WATCH), bytes)
-    }
-
-    /// Returns the accesses to order that the identification pass found. Normally these are only the accesses whose
-    /// order implies that of the other racing ones. If `known` already contains all of them, every racing access is
-    /// added.
-    pub(super) fn read_accesses(
-        &self,
-        known: Option<&[Accesses]>,
-        recorded: &RecordedPaths,
-    ) -> io::Result<OrderedAccesses> {
-        let (mut learnt, mut all) = (OrderedAccesses::default(), OrderedAccesses::default());
-        for words in take_result_files(&self.0, ORDERED_ACCESS)? {
-            let mut paths: BTreeMap<u64, Vec<u8>> = BTreeMap::new();
-            for record in words.as_chunks::<{ word::COUNT }>().0 {
-                match *record {
-                    [word::FILE_PATH, file, part] => paths.entry(file).or_default().extend(part.to_le_bytes()),
-                    [word::RACED, file, at] => _ = all.add([[file, at]]),
-                    [_, file, at] => _ = learnt.add([[file, at]]),
-                }
-            }
-            for (file, path) in paths {
-                let end = path.iter().position(|byte| *byte == 0).unwrap_or(path.len());
-                let path = Path::new(OsStr::from_bytes(&path[..end]));
-                let path = recorded.path(path).unwrap_or_else(|| path.to_owned());
-                learnt.set_path(file, &path);
-                all.set_path(file, &path);
-            }
-        }
-        if known.is_some_and(|known| OrderedAccesses::from_manifest(known).merge(&learnt) == 0) {
-            learnt.merge(&all);
-        }
-        Ok(learnt)
     }
 
     /// Adds the identification pass's results from all processes to `found`. Returns, for each cache line, the bytes

@@ -1,4 +1,6 @@
 //! Sums the segment statistics that the replayed processes write in the detection pass.
+//!
+//! Frozen: no verdict depends on these numbers. It is kept for the released flag `--segments`, and gets fixes only.
 
 use relive_race_reports::raw::RawSegments;
 use relive_trace::races::word;

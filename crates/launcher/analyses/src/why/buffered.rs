@@ -4,13 +4,12 @@ use super::follow::{RawChain, RawLink};
 use super::layout::Layout;
 use super::naming::Namer;
 use super::past::{Past, word};
-use super::{Action, End, Link, Options, WhyError, inspect};
+use super::{Action, End, Link, WhyError, inspect};
 use crate::logical::{self, Reader};
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::Step;
 use relive_checkpoints::operands::Slot;
 use relive_session::replay::Replayer;
-use relive_store::source_facts;
 use relive_trace::control::debugger::Moment;
 use relive_trace::control::debugger::store_buffer::Access;
 
@@ -73,8 +72,7 @@ pub fn reordering(replayer: Replayer, process: u32, ticket: u64) -> Result<Reord
         let buffer =
             inspector.store_buffers()?.into_iter().find(|it| it.ticket == ticket).ok_or(EngineError::Unrepeatable)?;
         let layout = Layout::new(replayer, inspector.mappings()?);
-        let options =
-            Options { sources: source_facts::open(replayer.folder(), replayer.recording()), ..Options::default() };
+        let options = crate::races::options_for(replayer);
         let reader = Reader::find(replayer, &mut inspector).ok().flatten();
         let namer = Namer::new(replayer.recording(), &layout, &options, reader);
         let past = &mut Past::new(inspector, layout);

@@ -4,12 +4,11 @@ use super::follow::{RawChain, RawLink, follow};
 use super::layout::Layout;
 use super::naming::Namer;
 use super::past::Past;
-use super::{Action, Chain, End, Options, Question, Received, WhyError, inspect};
+use super::{Action, Chain, End, Question, Received, WhyError, inspect};
 use crate::logical;
 use relive_checkpoints::EngineError;
 use relive_checkpoints::operands::Slot;
 use relive_session::replay::Replayer;
-use relive_store::source_facts;
 
 /// A value in the buffer of an MPI call.
 #[derive(Clone, Copy, Debug)]
@@ -41,8 +40,7 @@ pub fn follow_sent(replayer: Replayer, sent: &Sent<'_>, question: &Question<'_>)
 
         inspector.on_search = Box::new(move |clock| progress(super::Progress::Searching(clock, at.clock)));
         let layout = Layout::new(replayer, inspector.mappings()?);
-        let options =
-            Options { sources: source_facts::open(replayer.folder(), replayer.recording()), ..Options::default() };
+        let options = crate::races::options_for(replayer);
         let namer = Namer::new(replayer.recording(), &layout, &options, None);
         let past = &mut Past::new(inspector, layout);
         let call = past.step_before(sent.thread, at)?.ok_or(EngineError::Unrepeatable)?;

@@ -3,7 +3,7 @@
 use super::layout::Layout;
 use super::naming::Namer;
 use super::past::Past;
-use super::{Options, Site, WhyError, inspect};
+use super::{Site, WhyError, inspect};
 use crate::logical::{self, Reader};
 use iced_x86::Mnemonic;
 use relive_checkpoints::EngineError;
@@ -12,7 +12,6 @@ use relive_debuginfo::frames;
 use relive_debuginfo::names::Frame;
 use relive_languages::{Language, LogicalThread};
 use relive_session::replay::Replayer;
-use relive_store::source_facts;
 use relive_trace::control::debugger::Moment;
 use relive_trace::stalls::Location;
 use std::ffi::OsString;
@@ -75,8 +74,7 @@ pub fn scene_at(replayer: Replayer, location: &Location) -> Result<Scene, WhyErr
             return Err(EngineError::Unrepeatable.into());
         }
         let layout = Layout::new(replayer, inspector.mappings()?);
-        let options =
-            Options { sources: source_facts::open(replayer.folder(), replayer.recording()), ..Options::default() };
+        let options = crate::races::options_for(replayer);
         let reader = Reader::find(replayer, &mut inspector).ok().flatten();
         let language = layout.language();
         // The native frames remain if the runtime cannot be read.

@@ -4,14 +4,7 @@
 use super::{Identity, PAGE, vectors};
 use crate::halt::Halt;
 use crate::threads::{RIP, Thread};
-
-const NT_PRSTATUS: u32 = 1;
-const NT_FPREGSET: u32 = 2;
-const NT_PRPSINFO: u32 = 3;
-const NT_AUXV: u32 = 6;
-const NT_X86_XSTATE: u32 = 0x202;
-const NT_SIGINFO: u32 = 0x5349_4749;
-const NT_FILE: u32 = 0x4649_4c45;
+use object::elf::{NT_AUXV, NT_FILE, NT_FPREGSET, NT_PRPSINFO, NT_PRSTATUS, NT_SIGINFO, NT_X86_XSTATE};
 
 fn put(bytes: &mut [u8], offset: usize, part: &[u8]) {
     bytes[offset..][..part.len()].copy_from_slice(part);

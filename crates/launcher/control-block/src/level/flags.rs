@@ -7,11 +7,10 @@ use relive_debuginfo::names::shared_flag;
 use relive_processes::private_folder;
 use relive_sys::linux::syscall;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use tempfile::NamedTempFile;
 
 /// The subfolder of the cache. Its number is the version of the rules.
 const FOLDER: &str = "flags1";
@@ -43,8 +42,5 @@ fn save(answer: Option<&str>, folder: &Path, path: &Path) -> io::Result<()> {
         fs::remove_dir_all(folder)?;
     }
     private_folder::create_all(folder)?;
-    let mut fresh = NamedTempFile::new_in(folder)?;
-    fresh.write_all(&serde_json::to_vec(&answer)?)?;
-    fresh.persist(path)?;
-    Ok(())
+    private_folder::replace(path, serde_json::to_vec(&answer)?)
 }

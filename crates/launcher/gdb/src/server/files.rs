@@ -9,6 +9,7 @@ use gdbstub::target::ext::host_io::{
     HostIoOpenOps, HostIoPread, HostIoPreadOps,
 };
 use relive_processes::maps::Mapping;
+use relive_processes::procfs;
 use relive_sys::linux::syscall::{CODE_CACHE, RUNTIME_AREA};
 use std::ffi::OsStr;
 use std::fs;
@@ -42,7 +43,7 @@ impl Debuggee<'_> {
             return (path == self.stand_in || self.image()?.0.has_mapped(&file)).then(|| fs::read(file).ok())?;
         };
         let name = ["maps", "smaps", "coredump_filter", "cmdline"].into_iter().find(|it| it.as_bytes() == own)?;
-        let text = fs::read(format!("/proc/{tid}/{name}")).ok()?;
+        let text = fs::read(procfs::path(tid, name)).ok()?;
         Some(if name.ends_with("maps") { without_runtime(&text) } else { text })
     }
 }

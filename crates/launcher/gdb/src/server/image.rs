@@ -3,6 +3,8 @@
 //! gdb needs the runtime's call frame information to walk past an interceptor, but must not find its symbols. So the
 //! list names a file that has nothing else.
 
+use super::thread_list::escaped;
+use object::elf::{SHT_NOBITS, SHT_PROGBITS, SHT_STRTAB};
 use object::{Object, ObjectSection};
 use relive_checkpoints::auxv::{AT_PHDR, value_of};
 use relive_checkpoints::link_map::{self, Entry};
@@ -36,17 +38,10 @@ pub(super) fn library_list(memory: &Memory, auxv: &[[u64; 2]], runtime: &Range<u
     list + "</library-list-svr4>"
 }
 
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;")
-}
-
 /// Returns an ELF file with the extent of `library`'s code and its `.eh_frame`, and no symbols.
 pub(super) fn stand_in(library: &[u8]) -> io::Result<Vec<u8>> {
     const HEADER_BYTES: u64 = 64;
     const NAMES: &[u8] = b"\0.text\0.eh_frame\0.shstrtab\0";
-    const PROGBITS: u64 = 1;
-    const STRTAB: u64 = 3;
-    const NOBITS: u64 = 8;
     let file = object::File::parse(library).map_err(io::Error::other)?;
     let section =
         |name| file.section_by_name(name).ok_or_else(|| io::Error::other(format!("the runtime has no {name}")));
@@ -63,9 +58,9 @@ pub(super) fn stand_in(library: &[u8]) -> io::Result<Vec<u8>> {
     // Each header: name and type, flags, address, offset, size, link and info, alignment, entry size.
     let headers = [
         [0; 8],
-        [1 | NOBITS << 32, 6, text.address(), HEADER_BYTES, text.size(), 0, 1, 0],
-        [7 | PROGBITS << 32, 2, eh_frame.address(), HEADER_BYTES, tables.len() as u64, 0, 8, 0],
-        [0x11 | STRTAB << 32, 0, 0, names_at, NAMES.len() as u64, 0, 1, 0],
+        [1 | u64::from(SHT_NOBITS) << 32, 6, text.address(), HEADER_BYTES, text.size(), 0, 1, 0],
+        [7 | u64::from(SHT_PROGBITS) << 32, 2, eh_frame.address(), HEADER_BYTES, tables.len() as u64, 0, 8, 0],
+        [0x11 | u64::from(SHT_STRTAB) << 32, 0, 0, names_at, NAMES.len() as u64, 0, 1, 0],
     ];
     bytes.extend(headers.into_iter().flatten().flat_map(u64::to_le_bytes));
     Ok(bytes)

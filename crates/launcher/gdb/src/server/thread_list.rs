@@ -4,7 +4,7 @@ use super::target::{Debuggee, tid_of};
 use relive_trace::control::debugger::THREAD_NAME_BYTES;
 use std::fmt::Write as _;
 
-fn escaped(text: &str) -> String {
+pub(super) fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 

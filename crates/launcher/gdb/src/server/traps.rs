@@ -69,6 +69,7 @@ impl Inserted {
     pub(super) fn arm(&self, traps: &mut Traps) {
         *traps = Traps { watches: std::mem::take(&mut traps.watches), syscalls: traps.syscalls, ..Traps::NONE };
         for (&address, conditions) in &self.set {
+            assert!(self.placements.contains_key(&address), "a breakpoint is placed before it is set");
             let mut addresses = vec![address];
             if let Some(Placement::Moved { entries, prologue }) = self.placements.get(&address) {
                 traps.entries.extend(entries);
@@ -85,6 +86,7 @@ impl Inserted {
                 }
             }
         }
+        assert!(traps.conditions.len() <= CONDITIONS_MAX, "the conditions fit into the control block");
     }
 }
 

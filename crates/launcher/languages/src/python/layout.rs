@@ -34,40 +34,35 @@ pub(super) struct Layout {
 impl Layout {
     /// `runtime` is the address of `_PyRuntime`.
     pub(super) fn of(process: &Process<'_>, minor: u64, runtime: u64) -> Option<Self> {
-        let positions = match minor {
-            11 => return Some(Self::from([40, 16, 8, 152, 56, 48, 32, 56, 68, 112, 120, 136, 72, 184])),
-            12 => return Some(Self::from([40, 72, 8, 136, 56, 8, 0, 56, 70, 112, 120, 136, 68, 192])),
-            13 => [5, 9, 21, 24, 23, 29, 30, 31, 33, 35, 36, 38, 39, 43],
-            14 => [5, 9, 24, 27, 26, 32, 33, 34, 36, 40, 41, 43, 44, 48],
-            15 => [5, 9, 24, 30, 26, 40, 41, 42, 44, 48, 49, 51, 52, 56],
-            _ => return None,
+        let table = if minor >= 13 { debug_offsets(process, runtime)? } else { [0; _] };
+        // Each row has the offsets in 3.11 and 3.12, and then the positions in the tables of 3.13, 3.14 and 3.15.
+        let offset = |offsets: [u64; 2], positions: [usize; 3]| match minor {
+            11..=12 => Some(offsets[minor as usize - 11]),
+            13..=15 => Some(table[positions[minor as usize - 13]]),
+            _ => None,
         };
-        let table: [u64; 64] = process.words(runtime, 64).try_into().ok()?;
-        let [cookie, _, is_free_threaded, ..] = table;
-        (cookie == COOKIE && is_free_threaded == 0)
-            .then(|| Self::from(positions.map(|position: usize| table[position])))
+        Some(Self {
+            interpreters: offset([40, 40], [5, 5, 5])?,
+            threads: offset([16, 72], [9, 9, 9])?,
+            next_thread: offset([8, 8], [21, 24, 24])?,
+            thread_id: offset([152, 136], [24, 27, 30])?,
+            frame: offset([56, 56], [23, 26, 26])?,
+            previous: offset([48, 8], [29, 32, 40])?,
+            code: offset([32, 0], [30, 33, 41])?,
+            instruction: offset([56, 56], [31, 34, 42])?,
+            entry_mark: offset([68, 70], [33, 36, 44])?,
+            file: offset([112, 112], [35, 40, 48])?,
+            name: offset([120, 120], [36, 41, 49])?,
+            lines: offset([136, 136], [38, 43, 51])?,
+            first_line: offset([72, 68], [39, 44, 52])?,
+            bytecode: offset([184, 192], [43, 48, 56])?,
+        })
     }
 }
 
-impl From<[u64; 14]> for Layout {
-    fn from(offsets: [u64; 14]) -> Self {
-        let [interpreters, threads, next_thread, thread_id, frame, rest @ ..] = offsets;
-        let [previous, code, instruction, entry_mark, file, name, lines, first_line, bytecode] = rest;
-        Self {
-            interpreters,
-            threads,
-            next_thread,
-            thread_id,
-            frame,
-            previous,
-            code,
-            instruction,
-            entry_mark,
-            file,
-            name,
-            lines,
-            first_line,
-            bytecode,
-        }
-    }
+/// The start of `_Py_DebugOffsets`. `None` in a free-threaded build, whose objects differ.
+fn debug_offsets(process: &Process<'_>, runtime: u64) -> Option<[u64; 64]> {
+    let table: [u64; 64] = process.words(runtime, 64).try_into().ok()?;
+    let [cookie, _, is_free_threaded, ..] = table;
+    (cookie == COOKIE && is_free_threaded == 0).then_some(table)
 }

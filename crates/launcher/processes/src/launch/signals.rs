@@ -146,6 +146,11 @@ impl BlockedSignals {
         self.termination_signal.get()
     }
 
+    /// Reads the pending signals, and then returns [`Self::termination_signal`].
+    pub fn poll_termination(&self) -> Option<i32> {
+        self.last().and(self.termination_signal())
+    }
+
     /// Makes [`Self::termination_signal`] return only signals that are read from now on.
     pub fn forget_termination_signal(&self) {
         self.termination_signal.set(None);

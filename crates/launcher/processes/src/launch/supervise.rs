@@ -1,6 +1,7 @@
 //! Waits for a child process through a pidfd, while forwarding signals and watching an alarm descriptor and a timeout.
 
 use crate::launch::signals::BlockedSignals;
+use relive_trace::manifest;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, pidfd_open, pidfd_send_signal, waitpid};
 use std::io;
@@ -23,6 +24,31 @@ impl Outcome {
         match self {
             Outcome::Exited(code) => code as u8,
             Outcome::Killed(signal) => (128 + signal) as u8,
+        }
+    }
+
+    /// What the process did, as the rest of a sentence about it.
+    pub fn describe(self) -> String {
+        match self {
+            Outcome::Exited(code) => format!("exited with {code}"),
+            Outcome::Killed(signal) => format!("was killed by {}", super::signals::name(signal)),
+        }
+    }
+
+    /// The form in which a manifest has it.
+    pub fn stored(self) -> manifest::Outcome {
+        match self {
+            Outcome::Exited(code) => manifest::Outcome::Exited(code as u8),
+            Outcome::Killed(signal) => manifest::Outcome::Killed(signal as u8),
+        }
+    }
+}
+
+impl From<manifest::Outcome> for Outcome {
+    fn from(stored: manifest::Outcome) -> Self {
+        match stored {
+            manifest::Outcome::Exited(code) => Self::Exited(code.into()),
+            manifest::Outcome::Killed(signal) => Self::Killed(signal.into()),
         }
     }
 }

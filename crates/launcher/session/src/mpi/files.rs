@@ -2,6 +2,7 @@
 
 use super::JobTrace;
 use relive_processes::private_folder;
+use relive_processes::procfs;
 use relive_trace::control::rank::COPY_PATH_BYTES;
 use relive_trace::job;
 use relive_trace::mpi::files::{NAME, Use, flag};
@@ -21,7 +22,7 @@ const RANKS_MAX: u32 = 64;
 
 /// Lets the runtime open `file` by the path in `shared`.
 pub(crate) fn share(file: &File, shared: &[AtomicU8; COPY_PATH_BYTES]) {
-    let path = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
+    let path = procfs::descriptor_path(std::process::id(), file.as_raw_fd());
     shared.iter().zip(path.bytes()).for_each(|(to, byte)| to.store(byte, Relaxed));
 }
 

@@ -4,20 +4,20 @@ mod options;
 mod running;
 
 use super::JobError;
-use super::member::{ancestors, has_prefix, variables_of, words_of};
+use super::member::has_prefix;
 use options::Syntax;
-use relive_control_block::redact::{self, Pattern};
 use relive_processes::launch;
 use relive_processes::launch::supervise::Outcome;
+use relive_processes::procfs::{ancestors, link, variables_of, words_of};
 use relive_processes::program::{Program, ProgramError};
 use relive_processes::program_names::Kind;
+use relive_processes::redact::{self, Pattern};
 use relive_store::saved_files::opened_files;
 use relive_trace::job::Job;
 use relive_trace::layout::FORMAT_VERSION;
 use relive_trace::manifest::Text;
 use relive_trace::opened::FOUND_ONLY;
 use std::ffi::{OsStr, OsString};
-use std::fs;
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
@@ -70,10 +70,6 @@ fn is_launcher(path: &Path) -> bool {
 /// Whether the recording in `folder`, which is not that of a job, has started a launcher.
 pub fn has_started_launcher(folder: &Path) -> bool {
     opened_files(folder).values().flatten().any(|file| file.identity != FOUND_ONLY && is_launcher(&file.path))
-}
-
-pub(super) fn link(pid: u32, name: &str) -> Option<PathBuf> {
-    fs::read_link(format!("/proc/{pid}/{name}")).ok()
 }
 
 /// The process id and the executable of the launcher among the ancestors of this process.
@@ -278,7 +274,7 @@ impl Launcher {
 #[cfg(test)]
 mod tests {
     use super::Launcher;
-    use relive_control_block::redact::Pattern;
+    use relive_processes::redact::Pattern;
     use std::ffi::OsString;
 
     fn words(line: &str) -> Vec<OsString> {

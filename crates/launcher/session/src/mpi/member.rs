@@ -3,7 +3,7 @@
 use object::read::elf::{Dyn, ElfFile64};
 use object::{LittleEndian, Object, ObjectSymbol, ReadCache, elf};
 use relive_processes::launch;
-use relive_processes::procfs;
+use relive_processes::procfs::{self, ancestors, variables_of, words_of};
 use relive_sys::linux::syscall::{file_stat, write};
 use relive_trace::manifest::Rank;
 use rustix::fs::FileType;
@@ -11,7 +11,7 @@ use rustix::process::getppid;
 use rustix::thread::sched_getaffinity;
 use std::env;
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, File};
+use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
@@ -101,10 +101,8 @@ impl Member {
     /// A name for the [`super::Board`] of this run. Launchers reuse the names of their jobs, so the time at which the
     /// launcher started is part of it, if all ranks can see that.
     pub fn board_name(&self) -> String {
-        let started =
-            |pid| fs::read_to_string(format!("/proc/{pid}/stat")).ok()?.rsplit(' ').nth(30).map(str::to_owned);
         let launcher = if local_ranks() == self.size { super::launcher::ancestor() } else { None };
-        format!("{}-{}", self.job, launcher.and_then(|(pid, _)| started(pid)).unwrap_or_default())
+        format!("{}-{}", self.job, launcher.and_then(|(pid, _)| procfs::start_time(pid)).unwrap_or_default())
     }
 
     /// The description for a manifest.
@@ -136,27 +134,6 @@ fn job_name(parent: u32) -> Option<String> {
     let port = |pid| words_of(pid, "cmdline").into_iter().skip_while(|word| word != "--control-port").nth(1);
     let of_hydra = || ancestors(parent).find_map(port)?.into_string().ok();
     env::var("PMIX_NAMESPACE").ok().or_else(of_hydra).or_else(step)
-}
-
-/// `pid`, its parent, and so on.
-pub(super) fn ancestors(pid: u32) -> impl Iterator<Item = u32> {
-    std::iter::successors(Some(pid), |&pid| procfs::parent(pid).filter(|&parent| parent != 0))
-}
-
-/// The NUL-terminated strings in a file of `/proc/PID`.
-pub(super) fn words_of(pid: u32, file: &str) -> Vec<OsString> {
-    let bytes = fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
-    let words = bytes.strip_suffix(b"\0").into_iter().flat_map(|words| words.split(|&byte| byte == 0));
-    words.map(|word| OsStr::from_bytes(word).to_owned()).collect()
-}
-
-/// The environment with which a process was started.
-pub(super) fn variables_of(pid: u32) -> Vec<(OsString, OsString)> {
-    let split = |entry: OsString| {
-        let (name, value) = entry.as_bytes().split_at(entry.as_bytes().iter().position(|&byte| byte == b'=')?);
-        Some((OsStr::from_bytes(name).to_owned(), OsStr::from_bytes(&value[1..]).to_owned()))
-    };
-    words_of(pid, "environ").into_iter().filter_map(split).collect()
 }
 
 pub(super) fn has_prefix(name: &OsStr, prefixes: &[&str]) -> bool {

@@ -3,8 +3,8 @@
 //! The launcher and the ranks would be recorded as plain processes, with the insides of the MPI library. Such a trace
 //! rarely replays, so relive stops before the job runs and says which line to change.
 
-use super::launcher::{Launcher, link};
-use super::member::{ancestors, words_of};
+use super::launcher::Launcher;
+use relive_processes::procfs::{ancestors, link, words_of};
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};

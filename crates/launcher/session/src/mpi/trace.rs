@@ -83,13 +83,6 @@ impl Calls {
     }
 }
 
-fn outcome_of(outcome: manifest::Outcome) -> Outcome {
-    match outcome {
-        manifest::Outcome::Exited(code) => Outcome::Exited(code.into()),
-        manifest::Outcome::Killed(signal) => Outcome::Killed(signal.into()),
-    }
-}
-
 /// The folder of the self-contained trace that is derived from the rank's trace in `rank_folder`.
 pub fn derived_folder(rank_folder: &Path) -> PathBuf {
     rank_folder.join("alone")
@@ -234,7 +227,7 @@ impl JobTrace {
 
     /// How a rank ended, if its recorder saw that.
     pub fn outcome(&self, rank: u32) -> Option<Outcome> {
-        self.manifests.get(rank as usize)?.outcome.map(outcome_of)
+        self.manifests.get(rank as usize)?.outcome.map(Outcome::from)
     }
 
     /// The exit status of the job: that of the rank that failed first, else the launcher's, else the highest of a rank.
@@ -242,7 +235,7 @@ impl JobTrace {
         let of_first = self.failed_first().and_then(|(rank, calls)| {
             calls.abort.map(|(code, _)| Outcome::Exited(code)).or(self.outcome(rank)).map(Outcome::exit_status)
         });
-        let of_launcher = self.job.as_ref().and_then(|job| job.outcome).map(|it| outcome_of(it).exit_status());
+        let of_launcher = self.job.as_ref().and_then(|job| job.outcome).map(|it| Outcome::from(it).exit_status());
         let of_ranks = (0..self.size()).filter_map(|rank| self.outcome(rank)).map(Outcome::exit_status).max();
         of_first.filter(|&status| status != 0).or(of_launcher).or(of_ranks).unwrap_or(0)
     }

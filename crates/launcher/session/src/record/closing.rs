@@ -14,7 +14,7 @@ use relive_store::cutting::CutError;
 use relive_store::data_file::{self, Series};
 use relive_store::ring::Ring;
 use relive_trace::control::{IN_USE, mode};
-use relive_trace::manifest::{self, CutOff, FileEntry, Manifest, State};
+use relive_trace::manifest::{CutOff, FileEntry, Manifest, State};
 use relive_trace::reader::{self, DataFile};
 use relive_trace::recording::inputs_name;
 use std::collections::BTreeSet;
@@ -101,10 +101,7 @@ pub(crate) fn finish(
         shared.control().expiries.all().map(|(wait, count)| (wait.awaited().to_owned(), count)).collect();
     manifest.state = State::Complete;
     manifest.ended_ms = Some(now_ms());
-    manifest.outcome = Some(match outcome {
-        Outcome::Exited(code) => manifest::Outcome::Exited(code as u8),
-        Outcome::Killed(signal) => manifest::Outcome::Killed(signal as u8),
-    });
+    manifest.outcome = Some(outcome.stored());
     let ring = Ring::of(folder);
     let has_ring = ring.exists();
     let folder = if has_ring { ring.folder() } else { folder };

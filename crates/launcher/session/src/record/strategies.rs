@@ -3,7 +3,7 @@
 use relive_trace::control::scheduler::strategy;
 
 /// Successive seeds repeat their strategies after this many.
-const PERIOD: u64 = 32;
+pub const SEED_PERIOD: u64 = 32;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Strategy {
@@ -47,7 +47,7 @@ const WITH_RACES: Row = row("racing accesses", strategy::ACCESSES, 0, &[10, 18, 
 impl Strategy {
     pub(super) fn of_seed(seed: u64, has_races: bool) -> Self {
         let mut rows = has_races.then_some(&WITH_RACES).into_iter().chain(&TABLE);
-        rows.find(|row| row.seeds.contains(&(seed % PERIOD))).expect("each remainder has a row").strategy
+        rows.find(|row| row.seeds.contains(&(seed % SEED_PERIOD))).expect("each remainder has a row").strategy
     }
 }
 
@@ -57,6 +57,6 @@ mod tests {
     fn each_seed_has_one_row() {
         let mut seeds = super::TABLE.map(|row| row.seeds).concat();
         seeds.sort_unstable();
-        assert!(seeds.into_iter().eq(0..super::PERIOD));
+        assert!(seeds.into_iter().eq(0..super::SEED_PERIOD));
     }
 }

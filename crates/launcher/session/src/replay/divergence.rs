@@ -224,7 +224,7 @@ impl<'a> ReportContext<'a> {
 
     /// Reports a process that ended differently from the recording.
     pub fn ended(mut self, recorded: Outcome, found: Outcome) -> Report {
-        let headline = format!("the program {}, but in the recording it {}", describe(found), describe(recorded));
+        let headline = format!("the program {}, but in the recording it {}", found.describe(), recorded.describe());
         if found == Outcome::Killed(Signal::BUS.as_raw()) && self.shared.lacks_pool() {
             let headline = headline + "; a replay of shared mappings needs an unlimited file size (ulimit -f)";
             let (thread_lines, likely) = (Vec::new(), String::new());
@@ -394,11 +394,4 @@ fn crashed(event: u64, total: u64, signal: u64) -> String {
     }
     let signal = signals::name(signal as i32);
     format!("after event {event} of {total}: it was killed by {signal}, but not in the recording")
-}
-
-fn describe(outcome: Outcome) -> String {
-    match outcome {
-        Outcome::Exited(code) => format!("exited with {code}"),
-        Outcome::Killed(signal) => format!("was killed by {}", signals::name(signal)),
-    }
 }

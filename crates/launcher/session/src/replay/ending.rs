@@ -270,7 +270,7 @@ impl Run<'_> {
             if let Some(unread) = self.output_closed() {
                 return unread;
             }
-            if let Some(signal) = self.blocked.last().and(self.blocked.termination_signal()) {
+            if let Some(signal) = self.blocked.poll_termination() {
                 return Ending::Interrupted(signal);
             }
             let Some(ending) = self.poll_ending(watch) else {

@@ -215,11 +215,7 @@ impl<'a> Peers<'a> {
     /// kills them once this rank exits.
     pub(super) fn finish(&self, blocked: &BlockedSignals) {
         self.publish(Status { stage: Stage::Done, ..Status::default() });
-        let is_over = || {
-            self.board.has_failed()
-                || self.board.is_unused()
-                || blocked.last().and(blocked.termination_signal()).is_some()
-        };
+        let is_over = || self.board.has_failed() || self.board.is_unused() || blocked.poll_termination().is_some();
         while self.trace.has_failed() && !is_over() && !self.others_are(Stage::Done) {
             std::thread::sleep(POLL);
         }

@@ -6,7 +6,6 @@
 use super::ReplayError;
 use relive_processes::launch::supervise::Outcome;
 use relive_store::process_tree;
-use relive_trace::manifest;
 use relive_trace::plan::role;
 use relive_trace::recording::{End, Process, Recording};
 use relive_trace::schedule::Entry;
@@ -138,8 +137,7 @@ impl Selection {
         let is_first = self.only.is_none() || process_tree::is_of_first_process(recording, last);
         let outcome = if is_first { recording.manifest.outcome } else { None };
         match outcome {
-            Some(manifest::Outcome::Exited(code)) => Some(Outcome::Exited(code.into())),
-            Some(manifest::Outcome::Killed(signal)) => Some(Outcome::Killed(signal.into())),
+            Some(outcome) => Some(outcome.into()),
             None if self.only.is_some() => process_tree::outcome(recording, last),
             None => match recording.process(0)?.end {
                 End::Exited { .. } => process_tree::outcome(recording, recording.process(0)?),

@@ -9,7 +9,7 @@ mod kernel;
 mod locked_out;
 
 pub use kernel::{Kernel, Proc};
-use relive_processes::procfs::SystemCall;
+use relive_processes::procfs::{self, SystemCall};
 use relive_processes::sampler::Sampler;
 use relive_sys::linux::syscall::number;
 use relive_trace::control::{TurnSlot, turn};
@@ -472,7 +472,7 @@ fn lives(slot: &TurnSlot, kernel: &impl Kernel) -> bool {
 /// Whether the thread is reading from a terminal. A user may take any amount of time to type.
 fn waits_for_input(call: Option<SystemCall>, pid: u32) -> bool {
     let Some(call) = call.filter(|call| call.number == READ) else { return false };
-    let target = std::fs::read_link(format!("/proc/{pid}/fd/{}", call.first_argument)).unwrap_or_default();
+    let target = std::fs::read_link(procfs::descriptor_path(pid, call.arguments[0])).unwrap_or_default();
     target.starts_with("/dev/pts") || target.starts_with("/dev/tty")
 }
 

@@ -5,16 +5,16 @@
 
 use super::{FileStore, break_seal, saved_in};
 use crate::saved_files::{self, ImageFiles};
+use relive_processes::private_folder;
 use relive_trace::manifest::Manifest;
 use relive_trace::reader::checksum;
 use relive_trace::recording::Recording;
 use relive_trace::saved_files::is_name;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use tempfile::NamedTempFile;
 
 /// The name of the list in the trace folder.
 pub(crate) const FILE: &str = "copies.list";
@@ -57,12 +57,7 @@ pub(super) fn original_of(copy: &Path) -> Option<PathBuf> {
 pub(super) fn write(trace: &Path, checksums: &Checksums) -> io::Result<()> {
     let line =
         |(copy, sum): (&PathBuf, &u64)| format!("{sum:016x} {}\n", copy.file_name().unwrap_or_default().display());
-    let mut fresh = NamedTempFile::new_in(trace)?;
-    // The umask may have taken the owner's rights too.
-    fresh.as_file().set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
-    fresh.write_all(checksums.iter().map(line).collect::<String>().as_bytes())?;
-    fresh.persist(trace.join(FILE))?;
-    Ok(())
+    private_folder::replace(&trace.join(FILE), checksums.iter().map(line).collect::<String>())
 }
 
 fn read(trace: &Path, cache: &Path) -> Result<Checksums, CopyError> {

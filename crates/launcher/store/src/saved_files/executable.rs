@@ -6,6 +6,7 @@
 use super::{SavedFiles, opened_files, version_of};
 use crate::packed;
 use relive_processes::maps;
+use relive_processes::procfs;
 use relive_trace::manifest::Binary;
 use relive_trace::opened::{FOUND_ONLY, OpenedFile};
 use std::fs::{self, File};
@@ -27,7 +28,7 @@ impl Executable {
         let images = opened_files(folder);
         if images.is_empty() {
             // Without recorded inputs the kernel has loaded the program.
-            let mapped = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
+            let mapped = procfs::link(pid, "exe")?;
             return Some(Self { recorded: mapped.clone(), mapped });
         }
         let code = maps::code_files(pid, &[]);

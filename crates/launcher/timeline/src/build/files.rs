@@ -89,7 +89,8 @@ impl Files {
         }
         for Pipe { writes, reads } in &self.pipes {
             for &(end, event) in reads {
-                if let Some(&(_, write)) = writes.get(writes.partition_point(|write| write.0 < end)).filter(|_| end > 0)
+                if end > 0
+                    && let Some(&(_, write)) = writes.get(writes.partition_point(|write| write.0 < end))
                 {
                     graph.event_mut(event).link = write;
                 }

@@ -188,9 +188,9 @@ impl<'a, 'j> Rank<'a, 'j> {
                 // The program has freed an earlier request with this handle, unless that is a send.
                 sharing.retain(|old| old.persistent.is_none());
                 let is_second_half = op == Op::MpiReceive && !matches!(function, Function::Receive(_));
-                match sharing.last_mut().filter(|_| is_second_half) {
-                    Some(request) => request.parts.extend(part),
-                    None => sharing.push(Request { persistent: None, parts: part.into_iter().collect() }),
+                match sharing.last_mut() {
+                    Some(request) if is_second_half => request.parts.extend(part),
+                    _ => sharing.push(Request { persistent: None, parts: part.into_iter().collect() }),
                 }
             }
         }

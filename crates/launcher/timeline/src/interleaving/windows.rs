@@ -65,14 +65,9 @@ impl Window {
         let mut after = Vec::new();
         collect(&mut after, failing, &mut failing.after(self.switch).iter());
         // The failing run may end before the thread goes on.
-        collect(
-            &mut after,
-            passing,
-            &mut passing
-                .after(self.switch)
-                .iter()
-                .filter(|_| self.is_decisive || self.switch + 1 < passing.switches.len()),
-        );
+        if self.is_decisive || self.switch + 1 < passing.switches.len() {
+            collect(&mut after, passing, &mut passing.after(self.switch).iter());
+        }
         let mut before = Vec::new();
         collect(
             &mut before,

@@ -3,14 +3,10 @@
 use super::Buffers;
 use super::buffers::Byte;
 use relive_eventlog::regions::{Item, Peers, Region};
-use std::hash::{DefaultHasher, Hasher};
 
 fn draws(seed: u64) -> impl FnMut(u64) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    move |limit| {
-        hasher.write_u64(seed);
-        hasher.finish() % limit
-    }
+    let mut random = fastrand::Rng::with_seed(seed);
+    move |limit| random.u64(..limit)
 }
 
 fn decoded(mut bytes: &[u8]) -> Buffers {

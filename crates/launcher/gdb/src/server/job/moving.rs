@@ -67,6 +67,7 @@ impl Job<'_> {
 
     /// Takes `rank` to where it waits during the present stretch.
     pub(super) fn align(&mut self, rank: u32, interrupt: Interrupt<'_>) -> Result<(), DebugError> {
+        assert!(self.now <= self.server.order.stretches().len(), "the job is in a stretch, or at its end");
         let steps = self.server.order.steps_before(rank, self.now);
         let rank = self.rank(rank);
         if rank.waits_at.replace(steps) != Some(steps) {
@@ -78,12 +79,7 @@ impl Job<'_> {
     /// Aligns all ranks but `kept`. Ctrl-C does not end that, because it would leave an inconsistent state.
     fn align_all(&mut self, kept: Option<u32>) -> Result<(), DebugError> {
         let blocked = self.blocked;
-        let mut is_ended = || {
-            blocked
-                .last()
-                .and(blocked.termination_signal())
-                .is_some_and(|it| it != rustix::process::Signal::INT.as_raw())
-        };
+        let mut is_ended = || blocked.poll_termination().is_some_and(|it| it != rustix::process::Signal::INT.as_raw());
         self.live().into_iter().filter(|&rank| Some(rank) != kept).try_for_each(|rank| self.align(rank, &mut is_ended))
     }
 
@@ -111,6 +107,7 @@ impl Job<'_> {
 
     fn forward(&mut self, asked: u32, motion: Motion, interrupt: Interrupt<'_>) -> Result<Stopped, DebugError> {
         while let Some((rank, last)) = self.next_turn() {
+            assert!(last >= self.now, "each turn moves the job forwards");
             let goal = self.server.order.stretches()[last].until;
             let has_to_move = !self.rank(rank).debuggee.is_at_mpi_step(goal);
             let own = if rank == asked { motion } else { motion.of_others() };

@@ -52,7 +52,7 @@ pub(super) fn run(command: &mut Command, output: Output, mut timeout: Option<Dur
 fn end_ranks() {
     let Ok(relive) = fs::read_link("/proc/self/exe") else { return };
     let descendants = |pid| procfs::descendants(pid, &[]).into_iter().map(|(pid, _)| pid);
-    let is_relive = |pid: &u32| super::link(*pid, "exe").is_some_and(|path| path == relive);
+    let is_relive = |pid: &u32| procfs::link(*pid, "exe").is_some_and(|path| path == relive);
     let mut left: Vec<u32> = descendants(std::process::id()).filter(is_relive).collect();
     for &pid in &left {
         procfs::signal(pid, Signal::TERM);

@@ -5,6 +5,7 @@ use relive_debuginfo::locate::whole_modules;
 use relive_debuginfo::names::{Frame, Symbols};
 use relive_debuginfo::runtime_file::is_runtime;
 use relive_processes::maps::{self, Mapping};
+use relive_processes::procfs;
 use relive_store::recorded_paths::RecordedPaths;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -32,7 +33,7 @@ impl Symbolizer {
         Self {
             mappings,
             files: BTreeMap::new(),
-            memory: File::open(format!("/proc/{pid}/mem")).ok(),
+            memory: File::open(procfs::path(pid, "mem")).ok(),
             recorded: RecordedPaths::default(),
         }
     }

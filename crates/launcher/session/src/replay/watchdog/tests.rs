@@ -365,14 +365,14 @@ fn a_thread_that_sleeps_between_detector_work_is_declared_stuck_soon() {
     assert_eq!(verdict, Verdict::Going);
 }
 
-const POLL: i64 = 7;
+const POLL: i64 = relive_sys::linux::syscall::number::POLL as i64;
 
 #[test]
 fn sleep_polling_in_futex_is_stuck_soon_but_not_in_another_call() {
     let threads = [(turn::WAITING, 2, 5), (turn::RUNNING, 1, 5)];
     let harness = |call| {
         let harness = Harness::new(&threads, BRIEF).waits(0, 1, 9);
-        harness.kernel.calls.borrow_mut().insert(2, SystemCall { number: call, first_argument: 0, stack: 0, pc: 0 });
+        harness.kernel.calls.borrow_mut().insert(2, SystemCall { number: call, arguments: [0; 4], stack: 0, pc: 0 });
         harness
     };
     // The thread uses a little CPU now and then, and is mostly asleep.

@@ -15,7 +15,7 @@ pub fn save(trace: &Path, mark: &Mark) -> io::Result<()> {
 }
 
 /// The mark of `trace`, if it has one.
-pub fn read(trace: &Path) -> Option<Mark> {
+pub(super) fn read(trace: &Path) -> Option<Mark> {
     let (thread, events, text) = serde_json::from_slice(&fs::read(trace.join(NAME)).ok()?).ok()?;
     Some(Mark { thread, events, text, is_switch: true })
 }

@@ -59,7 +59,7 @@ pub fn store(patterns: &[Pattern], variables: Vec<(OsString, OsString)>, manifes
 }
 
 /// The launcher's values of the variables that match one of `patterns`, in the form in which the runtime looks for them.
-pub(crate) fn values(patterns: &[Pattern]) -> Vec<u8> {
+pub fn values(patterns: &[Pattern]) -> Vec<u8> {
     let mut all = Vec::new();
     for (name, value) in std::env::vars_os() {
         let is_redacted = patterns.iter().any(|pattern| pattern.matches(&name));
