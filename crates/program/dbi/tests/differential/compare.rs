@@ -3,7 +3,7 @@
 use crate::oracle::{Oracle, Step};
 use crate::runner::Frame;
 use crate::sandbox::Sandbox;
-use crate::schedule::{Counting, Order, Stop, may_be_point};
+use crate::scheduler::{Counting, Order, Stop, may_be_point};
 use crate::translator::{Observed, Recovered, Setup};
 use relive_dbi::{Cause, Context};
 

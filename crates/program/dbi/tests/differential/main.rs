@@ -27,7 +27,7 @@ use oracle::Oracle;
 use program::Program;
 use relive_dbi::{Inserter, Plain, Site, Tool};
 use sandbox::{Bank, Sandbox};
-use schedule::Counting;
+use scheduler::Counting;
 use std::cell::Cell;
 use std::collections::HashSet;
 use std::io::Write;

@@ -8,7 +8,7 @@ use crate::program::Program;
 use crate::random::Random;
 use crate::runner::{Driver, Frame, Outcome, Signal, run};
 use crate::sandbox::{Bank, EXECUTABLE, SLOTS, WRITABLE, map, slot_number};
-use crate::schedule::{Counting, Order, RandomHost, Script};
+use crate::scheduler::{Counting, Order, RandomHost, Script};
 use relive_dbi::{
     AREA_BYTES, BUDGET_MAX, Context, Engine, Error, Memory, Progress, STACK_BYTES, Thread, Tool, data_bytes,
 };
@@ -117,7 +117,7 @@ impl<T: Tool> Translator<T> {
         };
         let mut random = Random(seed);
         let budget = if disturbance.stops { random.below(4) } else { BUDGET_MAX.into() };
-        crate::schedule::start_long_countdown(progress());
+        crate::scheduler::start_long_countdown(progress());
         progress().allow(budget);
         let host = self.engine.host();
         *host.script.lock().unwrap() =
