@@ -34,7 +34,6 @@ mod encode;
 mod findings;
 mod hot;
 mod library_internal;
-mod lifetimes;
 mod locks;
 mod ordered_accesses;
 mod progress;

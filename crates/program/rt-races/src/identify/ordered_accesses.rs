@@ -9,14 +9,16 @@
 //!
 //! Frozen: kept for `--learn` and the files and traces that it has made. It gets fixes only.
 
+mod lifetimes;
+
 use super::IdentifyPass;
-use super::lifetimes::{Access, Lifetimes};
 use super::stacks::{RSP, pointer_of_program};
 use crate::access_tool;
 use crate::result_file::ResultFile;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Range;
+use lifetimes::{Access, Lifetimes};
 use relive_happens_before::{Touch, split_lines};
 use relive_patch::analysis::functions::File;
 use relive_patch::atomics::Access as Atomic;
