@@ -15,9 +15,9 @@ use crate::routine::{CLEAN_CALL_GENERAL, CLEAN_CALL_LIGHT, CLEAN_CALL_SSE};
 use crate::spill_area::{Area, BLOCKED, CONTEXT, EXIT, LEAVE, MASK, SERVE, STACK, TARGET, VECTOR_MASK, VECTORS};
 use core::arch::{asm, global_asm};
 use relive_sys::linux::constants::ARCH_SET_GS;
+use relive_sys::linux::syscall::number::ARCH_PRCTL;
 use relive_sys::linux::syscall::syscall6;
 
-const ARCH_PRCTL: usize = 158;
 /// The `xsave` components to save: x87, SSE, AVX and the three of AVX-512.
 const VECTOR_STATE: u32 = 0xE7;
 /// Set in the mask if the processor has `xsaveopt`, which skips components that are in their initial state or unchanged

@@ -11,6 +11,7 @@ use crate::schedule::Scheduler;
 use crate::spill_area::Context;
 use core::ops::Range;
 use core::ptr::NonNull;
+use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::syscall::number::{PROCESS_VM_READV, PROCESS_VM_WRITEV};
 use relive_sys::linux::syscall::syscall6;
 
@@ -139,7 +140,7 @@ pub fn read_own_memory(address: u64, into: &mut [u8]) -> usize {
     };
     // The kernel copies a whole range or nothing, so on failure retry with the rest of the first page.
     let count = read(into);
-    let page_left = (4096 - address as usize % 4096).min(into.len());
+    let page_left = (PAGE - address as usize % PAGE).min(into.len());
     if count == 0 { read(&mut into[..page_left]) } else { count }
 }
 

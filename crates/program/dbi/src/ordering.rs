@@ -5,8 +5,8 @@
 
 use crate::Context;
 use iced_x86::{Decoder, DecoderOptions, FlowControl, Instruction, Mnemonic as M, OpKind, Register};
+use relive_sys::linux::constants::PAGE_U64;
 
-const PAGE: u64 = 4096;
 const INSTRUCTION_BYTES_MAX: u64 = 15;
 
 /// What an instruction does with its memory operand.
@@ -67,7 +67,7 @@ impl Decoded {
     /// The page of `ip` must be readable.
     #[must_use]
     pub unsafe fn in_readable_page(ip: u64) -> Self {
-        if ip % PAGE > PAGE - INSTRUCTION_BYTES_MAX {
+        if ip % PAGE_U64 > PAGE_U64 - INSTRUCTION_BYTES_MAX {
             return Self::at(ip);
         }
         // SAFETY: these bytes lie in that page.
@@ -168,8 +168,12 @@ impl Decoded {
         let mut next = *self;
         for _ in 0..DISTANCE_MAX {
             let ip = next.0.next_ip();
-            // SAFETY: the caller guarantees it.
-            next = if ip / PAGE == self.0.ip() / PAGE { unsafe { Self::in_readable_page(ip) } } else { Self::at(ip) };
+            next = if ip / PAGE_U64 == self.0.ip() / PAGE_U64 {
+                // SAFETY: the caller guarantees it.
+                unsafe { Self::in_readable_page(ip) }
+            } else {
+                Self::at(ip)
+            };
             match next.effect() {
                 _ if !matches!(next.0.flow_control(), FlowControl::Next | FlowControl::ConditionalBranch) => break,
                 Effect::Fence => break,

@@ -6,10 +6,9 @@
 use core::ops::Range;
 use core::sync::atomic::AtomicU8;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use relive_sys::linux::constants::PAGE_U64;
 
 const WORD_BYTES: u64 = 8;
-/// The memory for which [`VariableMap::used`] has one flag.
-const PAGE_BYTES: u64 = 4096;
 
 /// The bitmaps. Addresses wrap around at their end.
 #[derive(Debug)]
@@ -41,7 +40,7 @@ fn entry(map: &[AtomicU8], number: u64) -> &AtomicU8 {
 impl<'m> VariableMap<'m> {
     /// The memory that a map of so many words needs.
     pub const fn size(words: usize) -> usize {
-        2 * words + words / (PAGE_BYTES / WORD_BYTES) as usize
+        2 * words + words / (PAGE_U64 / WORD_BYTES) as usize
     }
 
     /// Creates an empty map in zeroed `memory`, which begins with a byte for each of the `words`, a power of two.
@@ -58,7 +57,7 @@ impl<'m> VariableMap<'m> {
         for (word, mask) in words(range) {
             let new = mask & !entry(self.bytes, word).load(Acquire);
             if new != 0 {
-                entry(self.used, word * WORD_BYTES / PAGE_BYTES).store(1, Relaxed);
+                entry(self.used, word * WORD_BYTES / PAGE_U64).store(1, Relaxed);
                 entry(self.starts, word).fetch_or(new & !(new << 1), Relaxed);
                 entry(self.bytes, word).fetch_or(new, Release);
                 is_new = true;
@@ -94,12 +93,12 @@ impl<'m> VariableMap<'m> {
 
     /// Removes the variables of memory that is reused, except in pages for whose address `is_aliased` holds.
     pub fn forget(&self, range: &Range<u64>, is_aliased: impl Fn(u64) -> bool) {
-        for page in range.start / PAGE_BYTES..range.end.div_ceil(PAGE_BYTES) {
-            let start = page * PAGE_BYTES;
+        for page in range.start / PAGE_U64..range.end.div_ceil(PAGE_U64) {
+            let start = page * PAGE_U64;
             if entry(self.used, page).load(Relaxed) == 0 || is_aliased(start) {
                 continue;
             }
-            for (word, mask) in words(&(range.start.max(start)..range.end.min(start + PAGE_BYTES))) {
+            for (word, mask) in words(&(range.start.max(start)..range.end.min(start + PAGE_U64))) {
                 if entry(self.bytes, word).load(Relaxed) & mask != 0 {
                     entry(self.bytes, word).fetch_and(!mask, Relaxed);
                     entry(self.starts, word).fetch_and(!mask, Relaxed);

@@ -4,9 +4,8 @@
 //! a caller further out means something to the user. Unwinding at each event would be too slow. So a site is identified
 //! by a hash of the code addresses near the top of the stack.
 
-use super::LOG;
-use super::append_note;
 use super::thread_log::{RECENT_SITES, RecentSite};
+use super::{LOG, append_note};
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use core::sync::atomic::{AtomicPtr, AtomicU64, AtomicUsize};
 use relive_eventlog::{Op, Record};

@@ -3,13 +3,12 @@
 //! A replay answers them from the trace, so it neither sleeps nor waits for a device. Where the arguments say how long
 //! the recording slept, the record has that time.
 
-use super::LOG;
-use super::{Object, flag, log_completion, log_request, logging_thread, named};
+use super::{LOG, Object, flag, log_completion, log_request, logging_thread, named};
 use relive_eventlog::{Op, Record};
 use relive_rt::state::checked_memory;
 use relive_rt::state::thread::Thread;
-use relive_sys::linux::constants::PR_SET_NAME;
 use relive_sys::linux::constants::neg_errno::ETIMEDOUT;
+use relive_sys::linux::constants::{PR_SET_NAME, TIMER_ABSTIME, futex};
 use relive_sys::linux::syscall::number::{
     CLOCK_GETRES, CLOCK_GETTIME, EXECVE, EXECVEAT, EXIT, EXIT_GROUP, FUTEX, GETCPU, GETTIMEOFDAY, PIPE, PIPE2, PRCTL,
     SCHED_YIELD, SOCKETPAIR, TIME, WAITID,
@@ -17,11 +16,6 @@ use relive_sys::linux::syscall::number::{
 use relive_syscall_table::Timeout;
 
 const NANOSECONDS: u64 = 1_000_000_000;
-const FUTEX_WAIT: usize = 0;
-const FUTEX_WAKE: usize = 1;
-const FUTEX_WAIT_BITSET: usize = 9;
-const FUTEX_WAKE_BITSET: usize = 10;
-const FUTEX_PRIVATE_FLAG: usize = 0x80;
 const FUTEX_COMMAND: usize = 0x7F;
 
 /// A system call whose request has been logged.
@@ -54,13 +48,13 @@ fn request(thread: &Thread, number: usize, arguments: &[usize; 6]) -> Option<Req
     let (word, timeout) = (Object::private(arguments[0]), timeout(thread, number, arguments));
     let record = match (number, arguments[1] & FUTEX_COMMAND) {
         // A woken thread may log its wait before this call returns.
-        (FUTEX, FUTEX_WAKE | FUTEX_WAKE_BITSET) => {
+        (FUTEX, futex::WAKE | futex::WAKE_BITSET) => {
             log_completion(thread, word.record(Op::FutexWake, (arguments[2] as u32).into()), 0);
             return None;
         }
-        (FUTEX, FUTEX_WAIT | FUTEX_WAIT_BITSET) => {
+        (FUTEX, futex::WAIT | futex::WAIT_BITSET) => {
             let has_changed = read(arguments[0]).is_none_or(|now| u32::from_le_bytes(now) != arguments[2] as u32);
-            let private = if arguments[1] & FUTEX_PRIVATE_FLAG == 0 { 0 } else { flag::PRIVATE };
+            let private = if arguments[1] & futex::PRIVATE_FLAG == 0 { 0 } else { flag::PRIVATE };
             word.record(Op::FutexWait, private | if has_changed || arguments[3] != 0 { flag::MAY_FAIL } else { 0 })
         }
         _ => {
@@ -116,7 +110,6 @@ fn complete(thread: &Thread, &Requested { op, timeout }: &Requested, number: usi
 
 /// The timeout of the call in nanoseconds; 0 if it has none.
 fn timeout(thread: &Thread, number: usize, a: &[usize; 6]) -> u64 {
-    const TIMER_ABSTIME: usize = 1;
     let argument = |index: u8| a[usize::from(index)];
     match relive_syscall_table::row(number).timeout {
         Some(Timeout::Milliseconds(count)) => u64::try_from(argument(count) as i32).unwrap_or(0) * 1_000_000,
@@ -125,8 +118,8 @@ fn timeout(thread: &Thread, number: usize, a: &[usize; 6]) -> u64 {
         }
         Some(Timeout::Timespec(time) | Timeout::TimespecOrDeadline { time, .. }) => duration(argument(time), 1),
         Some(Timeout::Timeval(time)) => duration(argument(time), 1000),
-        None if number == FUTEX && a[1] & FUTEX_COMMAND == FUTEX_WAIT => duration(a[3], 1),
-        None if number == FUTEX && a[1] & FUTEX_COMMAND == FUTEX_WAIT_BITSET => until(thread, a[3]),
+        None if number == FUTEX && a[1] & FUTEX_COMMAND == futex::WAIT => duration(a[3], 1),
+        None if number == FUTEX && a[1] & FUTEX_COMMAND == futex::WAIT_BITSET => until(thread, a[3]),
         None => 0,
     }
 }

@@ -6,8 +6,7 @@
 use super::call::{self, Call};
 use super::library::{self, Helper};
 use super::requests::{self, Operation, Taken};
-use super::windows;
-use super::{chaos, divergence, log, per_thread, request_calls, role};
+use super::{chaos, divergence, log, per_thread, request_calls, role, windows};
 use crate::{choices, pending};
 use alloc::vec::Vec;
 use relive_mpi_table::{Abi, Completion, Scope};

@@ -139,8 +139,8 @@ fn start(hooks: &'static Hooks) {
         Interest::Actions.declare();
     }
     guide::begin_process();
-    IS_HYBRID_FORMAT
-        .store(job_has_feature(control::quirks().lacks_hybrid_ranks, option::BEFORE_HYBRID), Ordering::Relaxed);
+    let is_hybrid = job_has_feature(control::quirks().lacks_hybrid_ranks, option::BEFORE_HYBRID);
+    IS_HYBRID_FORMAT.store(is_hybrid, Ordering::Relaxed);
     let orders_all = job_has_feature(control::quirks().orders_fewer_openmp_atomics, option::BEFORE_ALL_OPENMP_ATOMICS);
     ORDERS_ALL_ATOMICS.store(orders_all, Ordering::Relaxed);
     processors::start();

@@ -6,6 +6,7 @@ use super::{Role, role};
 use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
 use relive_rt::state::{control, thread};
 use relive_sys::linux::constants::O_APPEND;
+use relive_sys::linux::constants::open::S_IFMT;
 use relive_sys::linux::syscall::number::{WRITE, WRITEV};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::rank::{FILE_LIMIT_MIN, OUTPUT_BYTES_MAX, hashes};
@@ -24,7 +25,6 @@ pub(crate) fn is_copied(number: usize, descriptor: usize) -> bool {
 
 /// Whether the descriptor leads to another process of the rank, as after `popen`. The user never sees those bytes.
 fn is_inner_pipe(descriptor: u32) -> bool {
-    const S_IFMT: u32 = 0o170_000;
     const S_IFIFO: u32 = 0o10_000;
     let Some(stat) = syscall::file_stat(descriptor) else { return false };
     let outer = &control::control_block().rank.output_inodes;

@@ -8,9 +8,8 @@ mod observed;
 pub(crate) use objects::uses_object;
 pub(crate) use observed::{has_openmp, is_of_cxx_runtime, is_of_program, mapping_of_code};
 
-use crate::atomics;
 use crate::host::ObservedProcess;
-use crate::{AccessLog, Content, Touch};
+use crate::{AccessLog, Content, Touch, atomics};
 use constants::Constants;
 use core::mem::MaybeUninit;
 use core::ops::Range;

@@ -4,6 +4,7 @@
 use crate::random::Random;
 
 const CHANGES_MAX: usize = 3;
+const MAGNITUDES: u64 = 12;
 
 /// The numbers of the points, and zeros for unused entries. Two draws may give the same point.
 #[derive(Debug)]
@@ -13,7 +14,7 @@ impl ChangePoints {
     /// Draws up to `count` of the first `expected_points` points.
     pub(crate) fn draw(random: &mut Random, count: u32, expected_points: u64) -> Self {
         // Without an earlier run to go by, any order of magnitude is as likely as another.
-        let last = if expected_points == 0 { 4 << random.below(12) } else { expected_points };
+        let last = if expected_points == 0 { 4 << random.below(MAGNITUDES) } else { expected_points };
         let mut points = [0; CHANGES_MAX];
         for point in points.iter_mut().take(count as usize) {
             *point = 1 + random.below(last);

@@ -1,11 +1,9 @@
 //! The scheduling policy of one process: a strategy, and what all strategies share. It keeps to the budget, and moves
 //! switches a few instructions away from their points.
 
-use crate::Probe;
 use crate::budget::{self, Budget};
 use crate::change_points::ChangePoints;
 use crate::decision::{Decision, Planned};
-use crate::priority;
 use crate::random::Random;
 use crate::runnable::{Candidate, Runnable};
 use crate::slice::Slice;
@@ -24,9 +22,14 @@ use crate::strategies::slow_threads::SlowThreads;
 use crate::strategies::starvation::Starvation;
 use crate::strategies::uniform::Uniform;
 use crate::strategies::woken_first::WokenFirst;
+use crate::{Probe, priority};
 
 /// A slice ends at most this many instructions after its last tick, so that a switch can come before any instruction.
 const STEPS_AFTER_SLICE_MAX: u64 = 24;
+/// How many lengths of slices a run draws from, and how many distances a late switch does. Each is twice the last.
+const SLICE_SCALES: u64 = 12;
+const LATE_SWITCH_SCALES: u64 = 6;
+const PROMPT_SWITCHES_IN_FIVE: u64 = 2;
 /// While the budget is used up, each slice has at least this many ticks.
 const SAVING_TICKS: u64 = 1 << 17;
 /// After this many slices without a new thread, some ends of slices let a random thread run. Lowered priorities keep one
@@ -110,7 +113,7 @@ enum AnyStrategy {
 impl AnyStrategy {
     fn new(random: &mut Random, parameters: Parameters) -> Self {
         // No one rate of switching suits every bug, so each run draws its own.
-        let slice_doublings = random.below(12);
+        let slice_doublings = random.below(SLICE_SCALES);
         let switch_rarity = slice_doublings % 4;
         let changes = ChangePoints::draw(random, parameters.changes, parameters.expected_points);
         let walk = Uniform { slice_doublings, points_per_offer: 1 << switch_rarity };
@@ -278,12 +281,12 @@ impl Policy {
             Decision::Offer => self.strategy.get().switches_at_offers(),
             Decision::Yield | Decision::Delay(_) => true,
         };
-        if !is_switch || self.random.below(5) < 2 {
+        if !is_switch || self.random.below(5) < PROMPT_SWITCHES_IN_FIVE {
             return Planned::new(decision, 0);
         }
         // Many windows open just after an atomic instruction, or between a test that follows one call and the next
         // call. So three switches in five come later, and short distances are the likeliest.
-        let steps_max = 1 << self.random.below(6);
+        let steps_max = 1 << self.random.below(LATE_SWITCH_SCALES);
         Planned::new(decision, 1 + self.random.below(steps_max))
     }
 

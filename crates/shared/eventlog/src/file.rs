@@ -4,7 +4,7 @@
 //! starts with the writer's index and the chunk's size as 32-bit words. Its records follow, and then zeros.
 
 /// The size of the header, and the unit of chunks.
-pub const PAGE: usize = 4096;
+pub use relive_sys::linux::constants::PAGE;
 /// The bytes before the first record of a chunk.
 pub const CHUNK_HEADER_BYTES: usize = 8;
 /// The first word of the file: `relvlog` and the version of the format.

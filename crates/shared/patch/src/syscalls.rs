@@ -23,7 +23,7 @@ mod find;
 pub mod program_call;
 
 use relive_sys::image::address_map::STUB_AREA;
-use relive_sys::linux::constants::PAGE;
+use relive_sys::linux::constants::{PAGE, READ_WRITE};
 use relive_sys::linux::syscall::{number, syscall6};
 
 use core::arch::global_asm;
@@ -420,7 +420,6 @@ pub(crate) fn map_near(start: usize, end: usize, bytes: usize) -> Option<usize> 
 }
 
 fn map_at(at: usize, bytes: usize) -> bool {
-    const READ_WRITE: usize = 3;
     const FLAGS: usize = 2 | 0x20 | 0x10_0000;
     // SAFETY: `MAP_FIXED_NOREPLACE` never replaces an existing mapping.
     let found = unsafe { syscall6(number::MMAP, at, bytes, READ_WRITE, FLAGS, usize::MAX, 0) };

@@ -4,6 +4,7 @@ pub mod action;
 pub mod clock;
 pub mod constants;
 pub mod copy_file;
+pub mod decimal;
 pub mod fd_passing;
 pub mod identity;
 pub mod int80;

@@ -8,11 +8,7 @@ pub const HEAD_BYTES: usize = 4096;
 /// Returns the key of a program or library: the FNV-1a hash of its size and its first [`HEAD_BYTES`]. Linkers put what
 /// distinguishes builds at the start of the file.
 pub fn key(size: u64, head: &[u8]) -> u64 {
-    const START: u64 = 0xCBF2_9CE4_8422_2325;
-    const FACTOR: u64 = 0x0000_0100_0000_01B3;
-    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(FACTOR);
-    let head = &head[..head.len().min(HEAD_BYTES)];
-    size.to_le_bytes().iter().chain(head).fold(START, step)
+    crate::fnv::extend(crate::fnv::hash(&size.to_le_bytes()), &head[..head.len().min(HEAD_BYTES)])
 }
 
 #[cfg(test)]

@@ -41,6 +41,7 @@ pub mod edge_sources;
 #[cfg(feature = "std")]
 pub mod error;
 pub mod fd_passing;
+pub mod fnv;
 #[cfg(feature = "std")]
 pub mod job;
 pub mod layout;

@@ -8,8 +8,7 @@ use crate::derived::DerivedOrder;
 use crate::layout::{NONE, end};
 use crate::mpi;
 use crate::plan::{IN_SPOOL, PLAN_MAGIC, PlanHeader, PlanProcess, PlanThread, role};
-use crate::recording::Snapshot;
-use crate::recording::{End, Recording};
+use crate::recording::{End, Recording, Snapshot};
 use relive_spool::Bytes;
 use std::os::fd::AsRawFd;
 

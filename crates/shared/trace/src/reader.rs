@@ -12,8 +12,7 @@ mod verify;
 use crate::bytes::{capacity, read_chunk_header, read_fatal_signal, read_file_header};
 use crate::compressed::Contents;
 use crate::error::{Fault, Problem, ReadError};
-use crate::layout::fatal::CrashState;
-use crate::layout::fatal::{self, FatalSignal};
+use crate::layout::fatal::{self, CrashState, FatalSignal};
 use crate::layout::{
     CHUNK_HEADER_BYTES, CHUNK_MAGIC, CHUNK_SIZES, ChunkHeader, FILE_HEADER_BYTES, FILE_MAGIC, FileHeader, MPI_LOG,
     READABLE, SCHEDULE_LOG, WINDOW_BYTES, end, stop,

@@ -7,8 +7,7 @@ mod snapshots;
 mod tree;
 
 use crate::error::{Fault, Problem, ReadError};
-use crate::layout::fatal::CrashState;
-use crate::layout::fatal::FatalSignal;
+use crate::layout::fatal::{CrashState, FatalSignal};
 use crate::layout::{self, NONE, end, stop};
 use crate::manifest::{Level, Manifest, State};
 use crate::reader::DataFile;

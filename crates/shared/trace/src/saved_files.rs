@@ -42,14 +42,7 @@ pub mod source {
 
 /// The FNV-1a hash of a path that is given in two parts.
 pub fn hash(path: [&[u8]; 2]) -> u64 {
-    const OFFSET: u64 = 0xCBF2_9CE4_8422_2325;
-    path.into_iter().fold(OFFSET, extend_hash)
-}
-
-/// The hash of a path that begins with the one that has `hash`, and ends with `rest`.
-pub fn extend_hash(hash: u64, rest: &[u8]) -> u64 {
-    const PRIME: u64 = 0x100_0000_01B3;
-    rest.iter().fold(hash, |hash, &byte| (hash ^ u64::from(byte)).wrapping_mul(PRIME))
+    crate::fnv::extend(crate::fnv::hash(path[0]), path[1])
 }
 
 /// The name of a saved file, with or without a label.

@@ -4,13 +4,11 @@ use super::{Fragment, NONE};
 use crate::arena::{Arena, Array};
 use crate::host::Host;
 use core::ops::Range;
-use relive_sys::linux::constants;
-
-const PAGE: u64 = constants::PAGE as u64;
+use relive_sys::linux::constants::PAGE_U64;
 
 /// The numbers of the pages that `range` touches.
 fn numbers(range: &Range<u64>) -> Range<u64> {
-    range.start / PAGE..range.end.div_ceil(PAGE)
+    range.start / PAGE_U64..range.end.div_ceil(PAGE_U64)
 }
 
 /// Lists of blocks by the page in which they start, so that a flush visits few others. Distant pages share a list.
@@ -42,17 +40,17 @@ impl Lists {
     /// Adds block `number` to its list, unless it is there.
     pub(super) fn add(&mut self, number: u32, fragment: &mut Fragment) {
         if !core::mem::replace(&mut fragment.is_listed, true) {
-            let first = &mut self.first[(fragment.start / PAGE) as usize % Self::COUNT];
+            let first = &mut self.first[(fragment.start / PAGE_U64) as usize % Self::COUNT];
             fragment.next_in_page = core::mem::replace(first, number + 1).wrapping_sub(1);
         }
     }
 
     /// Whether a listed block starts in the page of `address`.
     pub(super) fn has_page_of(&self, address: u64, fragments: &[Fragment]) -> bool {
-        let first = self.first[(address / PAGE) as usize % Self::COUNT].wrapping_sub(1);
+        let first = self.first[(address / PAGE_U64) as usize % Self::COUNT].wrapping_sub(1);
         let mut listed =
             core::iter::successors(fragments.get(first as usize), |it| fragments.get(it.next_in_page as usize));
-        listed.any(|fragment| fragment.start / PAGE == address / PAGE)
+        listed.any(|fragment| fragment.start / PAGE_U64 == address / PAGE_U64)
     }
 
     /// Empties a list, and returns its first block, or `NONE`.

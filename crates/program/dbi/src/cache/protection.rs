@@ -8,11 +8,10 @@ use crate::arena::{Arena, Array};
 use crate::host::Host;
 use crate::layout::CodeKind;
 use core::ops::Range;
-use relive_sys::linux::constants::{self, PROT_EXEC, PROT_READ, PROT_WRITE};
+use relive_sys::linux::constants::{PAGE_U64, PROT_EXEC, PROT_READ, PROT_WRITE};
 use relive_sys::linux::syscall::number::MPROTECT;
 use relive_sys::linux::syscall::syscall6;
 
-const PAGE: u64 = constants::PAGE as u64;
 /// The number of reports after which a page is protected.
 const HOT: u16 = 16;
 /// That number doubles after this many writes to the page, up to a few times.
@@ -46,7 +45,7 @@ impl Heats {
     }
 
     fn of(&mut self, page: u64) -> &mut Heat {
-        let heat = &mut self.0[super::hash(page / PAGE, Self::COUNT)];
+        let heat = &mut self.0[super::hash(page / PAGE_U64, Self::COUNT)];
         if heat.page != page {
             *heat = Heat { page, ..Heat::default() };
         }
@@ -56,13 +55,13 @@ impl Heats {
 
 /// The page that contains `address`.
 pub(crate) fn page_of(address: u64) -> Range<u64> {
-    let start = address - address % PAGE;
-    start..start.saturating_add(PAGE)
+    let start = address - address % PAGE_U64;
+    start..start.saturating_add(PAGE_U64)
 }
 
 fn hash_of_page(host: &impl Host, page: u64) -> u64 {
     const FNV_PRIME: u64 = 0x0100_0000_01B3;
-    let mut bytes = [0; PAGE as usize];
+    let mut bytes = [0; PAGE_U64 as usize];
     host.read(page, &mut bytes);
     let mix = |hash: u64, word: &[u8; 8]| (hash.rotate_left(29) ^ u64::from_le_bytes(*word)).wrapping_mul(FNV_PRIME);
     bytes.as_chunks().0.iter().fold(0, mix)

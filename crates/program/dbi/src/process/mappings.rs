@@ -14,16 +14,13 @@ use crate::layout::{Layout, Rights};
 use crate::spill_area::Area;
 use crate::tool::Tool;
 use core::ops::Range;
-use relive_sys::linux::constants::{self, IPC_STAT, neg_errno};
+use relive_sys::linux::constants::{self, IPC_STAT, PAGE_U64, neg_errno};
 use relive_sys::linux::maps;
-use relive_sys::linux::syscall::number::{FSTAT, MMAP, MPROTECT, MREMAP, SHMAT, SHMCTL};
+use relive_sys::linux::syscall::number::{FSTAT, MMAP, MPROTECT, MREMAP, PERSONALITY, PKEY_MPROTECT, SHMAT, SHMCTL};
 use relive_sys::linux::syscall::syscall6;
 
-pub(super) const PKEY_MPROTECT: usize = 329;
-const PERSONALITY: usize = 135;
 /// `personality` flag: all readable memory is executable.
 const READ_IMPLIES_EXEC: isize = 0x40_0000;
-const PAGE: u64 = constants::PAGE as u64;
 
 const PROT_WRITE: u64 = constants::PROT_WRITE as u64;
 const PROT_EXEC: u64 = constants::PROT_EXEC as u64;
@@ -56,7 +53,7 @@ struct MappingCall {
 }
 
 fn pages(start: u64, bytes: u64) -> Range<u64> {
-    let end = start.saturating_add(bytes).checked_next_multiple_of(PAGE).unwrap_or(u64::MAX);
+    let end = start.saturating_add(bytes).checked_next_multiple_of(PAGE_U64).unwrap_or(u64::MAX);
     start..end.max(start)
 }
 
@@ -66,7 +63,7 @@ impl MappingCall {
         let given = pages(first, bytes);
         let changes = match number {
             // The kernel rejects this call. It announces that the page's code was changed through `/proc/self/mem`.
-            MPROTECT if first.checked_add(bytes).is_none_or(|end| end == 0) => [pages(first, PAGE), 0..0],
+            MPROTECT if first.checked_add(bytes).is_none_or(|end| end == 0) => [pages(first, PAGE_U64), 0..0],
             MMAP if flags & MAP_FIXED == 0 => [0..0, 0..0],
             MPROTECT | PKEY_MPROTECT if third & PROT_GROWSDOWN != 0 => {
                 [first.saturating_sub(STACK_GROWTH_BYTES)..given.end, 0..0]

@@ -7,7 +7,6 @@
 use crate::context_switch::kernel_boundary;
 use crate::engine::{Arrival, Engine};
 use crate::host::Host;
-use crate::process::mappings::PKEY_MPROTECT;
 use crate::register::Gpr;
 use crate::spill_area::Area;
 use crate::tool::Tool;
@@ -15,8 +14,8 @@ use crate::translate::BlockExit;
 use relive_sys::linux::constants::{self, neg_errno};
 use relive_sys::linux::signal::is_own_code;
 use relive_sys::linux::syscall::number::{
-    ARCH_PRCTL, CLONE, CLONE3, EXIT, EXIT_GROUP, FORK, FUTEX, MMAP, MPROTECT, MREMAP, MUNMAP, PRCTL, RT_SIGACTION,
-    RT_SIGRETURN, SHMAT, SIGALTSTACK, VFORK,
+    ARCH_PRCTL, CLONE, CLONE3, EXIT, EXIT_GROUP, FORK, FUTEX, MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, PRCTL,
+    RT_SIGACTION, RT_SIGRETURN, SHMAT, SIGALTSTACK, VFORK,
 };
 
 const ARCH_SET_GS: u64 = constants::ARCH_SET_GS as u64;

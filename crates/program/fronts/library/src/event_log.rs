@@ -10,12 +10,12 @@ use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_eventlog::{LogFile, Op, Record, Writer, flag, ticks};
 use relive_interface::{Access, Object};
+use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::maps;
 use relive_tape::hash;
 use relive_tape::header::Kind;
 
 const FRAMES_MAX: usize = 24;
-const PAGE: usize = 4096;
 
 /// The hashes of the backtraces that the process has logged lately.
 static SITES: [AtomicU64; 4096] = [const { AtomicU64::new(0) }; 4096];

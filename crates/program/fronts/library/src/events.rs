@@ -1,9 +1,8 @@
 //! The functions of the interface for shared objects and values: one set that records, and one that replays.
 
 use crate::crew::State;
-use crate::event_log;
 use crate::thread::{self, Reader, Thread};
-use crate::{control, process, rpc};
+use crate::{control, event_log, process, rpc};
 use core::fmt;
 use relive_interface::{Access, Interface, Mode, NOT_READY, Object};
 use relive_tape::access::{self, Record, Value};

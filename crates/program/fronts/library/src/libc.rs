@@ -2,6 +2,7 @@
 
 use core::ffi::{CStr, c_char, c_int, c_long, c_uint, c_void};
 use core::sync::atomic::AtomicU32;
+use relive_sys::linux::constants::futex::{WAIT_BITSET, WAKE_BITSET};
 use relive_sys::linux::constants::neg_errno;
 use relive_sys::linux::syscall::{self, number, syscall6};
 
@@ -97,7 +98,6 @@ pub(crate) fn sleep(milliseconds: u32) {
 /// Sleeps while `word` is `expected`, until a wake-up that shares a bit with `bits`, or for at most `milliseconds`.
 /// Returns `false` if the time is over.
 pub(crate) fn futex_wait_bits(word: &AtomicU32, expected: u32, bits: u32, milliseconds: u64) -> bool {
-    const WAIT_BITSET: usize = 9;
     const MONOTONIC: usize = 1;
     const SECOND: u64 = 1_000_000_000;
     let mut now = [0u64; 2];
@@ -114,7 +114,6 @@ pub(crate) fn futex_wait_bits(word: &AtomicU32, expected: u32, bits: u32, millis
 
 /// Wakes the sleepers of [`futex_wait_bits`] that share a bit with `bits`.
 pub(crate) fn futex_wake_bits(word: &AtomicU32, bits: u32) {
-    const WAKE_BITSET: usize = 10;
     // SAFETY: the kernel only uses the address as a key.
     unsafe { syscall6(number::FUTEX, word.as_ptr() as usize, WAKE_BITSET, i32::MAX as usize, 0, 0, bits as usize) };
 }

@@ -4,9 +4,8 @@
 use crate::control::{self, Control};
 use crate::libc;
 use core::sync::atomic::{AtomicU64, Ordering};
-use relive_sys::linux::constants::PAGE;
-use relive_sys::linux::constants::neg_errno;
 use relive_sys::linux::constants::neg_errno::EEXIST;
+use relive_sys::linux::constants::{PAGE, neg_errno};
 use relive_sys::linux::syscall::{self, number, syscall6};
 use relive_tape::header::{self, Ending, Header};
 

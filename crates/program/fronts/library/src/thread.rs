@@ -4,10 +4,9 @@
 //! is therefore the same in a replay, and leads to the thread's tape.
 
 use crate::control::{self, Control, Slot};
-use crate::event_log;
 use crate::tape::{Mapped, Writer};
 use crate::text::Text;
-use crate::{libc, process};
+use crate::{event_log, libc, process};
 use core::cell::{Cell, RefCell};
 use core::ffi::{CStr, c_int, c_void};
 use core::sync::atomic::{AtomicPtr, AtomicU32, Ordering};

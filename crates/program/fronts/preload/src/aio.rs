@@ -15,8 +15,7 @@ use relive_rt::gate::kernel_clock;
 use relive_rt::state::control;
 use relive_sys::front;
 use relive_sys::linux::constants::F_GETFL;
-use relive_sys::linux::constants::errno::EAGAIN;
-use relive_sys::linux::constants::errno::{EBADF, EINVAL, EIO};
+use relive_sys::linux::constants::errno::{EAGAIN, EBADF, EINVAL, EIO};
 use relive_sys::linux::syscall::number::{FCNTL, FDATASYNC, FSYNC, PREAD64, PWRITE64, READ, WRITE};
 
 declare! {

@@ -11,16 +11,13 @@ use crate::real::{self, Object};
 use crate::{cancel, layout, newer, sharing};
 use core::ffi::c_int;
 use relive_order::Kind;
-use relive_rt::gate::imposed;
 use relive_rt::gate::operation::{Action, Details, Operation, Wait};
-use relive_rt::gate::{record, replay};
-use relive_rt::scheduler;
+use relive_rt::gate::{imposed, record, replay};
 use relive_rt::state::object_clock::ObjectClock;
-use relive_rt::{Mode, mode};
-use relive_sys::front;
+use relive_rt::{Mode, mode, scheduler};
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::constants::errno::ETIMEDOUT;
-use relive_sys::trampoline;
+use relive_sys::{front, trampoline};
 
 /// The offset of `__wrefs` in a `pthread_cond_t` that the recorder of format 14 assumed for every glibc.
 const ASSUMED_WREFS: usize = 36;

@@ -21,16 +21,13 @@ use core::ffi::c_int;
 use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use relive_order::Kind;
 use relive_rt::environment::ordering::ordered_lock::{acquire, release};
-use relive_rt::gate::boundary;
-use relive_rt::gate::imposed;
 use relive_rt::gate::steering::steering;
-use relive_rt::gate::{record, replay};
+use relive_rt::gate::{boundary, imposed, record, replay};
 use relive_rt::state::object_clock::{self, Internal, ObjectClock, internal};
 use relive_rt::state::{arena, opaque, thread};
 use relive_rt::{Mode, lifecycle};
-use relive_sys::front;
 use relive_sys::interpose::trampoline::Frame;
-use relive_sys::trampoline;
+use relive_sys::{front, trampoline};
 
 mod call {
     use super::real;

@@ -99,9 +99,5 @@ fn name(guard: &Guard) -> u64 {
     let address = core::ptr::from_ref(guard).addr();
     // A guard outside all modules comes from a JIT compiler. All such guards share one key.
     let Some(module) = module::find(address) else { return once::location_key(0, 0) };
-    let mut hash = 0xCBF2_9CE4_8422_2325u64;
-    for &b in module.file {
-        hash = (hash ^ b as u64).wrapping_mul(0x0100_0000_01B3);
-    }
-    once::location_key(hash, (address - module.bias) as u64)
+    once::location_key(relive_trace::fnv::hash(module.file), (address - module.bias) as u64)
 }

@@ -20,8 +20,7 @@ use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_sys::linux::constants::errno::EAGAIN;
 use relive_sys::linux::constants::neg_errno::EINTR;
-use relive_sys::linux::constants::{self, SIGEV_THREAD};
-use relive_sys::linux::constants::{SIGILL, SIGSYS};
+use relive_sys::linux::constants::{self, SIGEV_THREAD, SIGILL, SIGSYS};
 use relive_sys::linux::syscall::number::{MQ_NOTIFY, RECVFROM, RT_SIGTIMEDWAIT, SOCKET, TIMER_CREATE};
 use relive_sys::linux::syscall::{self, futex_wait, futex_wake};
 

@@ -12,10 +12,9 @@ use relive_rt::gate::operation::{Details, Operation, Wait};
 use relive_rt::gate::{self, record, replay};
 use relive_rt::state::object_clock::ObjectClock;
 use relive_rt::{Mode, mode};
-use relive_sys::front;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::syscall;
-use relive_sys::trampoline;
+use relive_sys::{front, trampoline};
 
 /// Offset of the futex flag in glibc's `sem_t`: 0 if the semaphore is private to the process.
 pub(crate) const SHARED: usize = 8;

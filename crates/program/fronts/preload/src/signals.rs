@@ -21,23 +21,20 @@ use relive_rt::environment::dispatch::vdso;
 use relive_rt::environment::memory::malloc::{self, Arenas};
 use relive_rt::environment::process::vfork;
 use relive_rt::environment::signals::{altstack, masks};
-use relive_rt::gate::boundary;
 use relive_rt::gate::operation::Action;
-use relive_rt::gate::replay;
 use relive_rt::gate::signals::deferred::{self, Arrival};
 use relive_rt::gate::signals::positioned;
 use relive_rt::gate::steering::steering;
-use relive_rt::scheduler;
+use relive_rt::gate::{boundary, replay};
 use relive_rt::state::thread::{self, Thread};
 use relive_rt::state::{control, opaque};
-use relive_rt::{Mode, mode};
+use relive_rt::{Mode, mode, scheduler};
 use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::interpose::trampoline::{Frame, INTERRUPTED_FRAMES};
-use relive_sys::linux::constants;
 use relive_sys::linux::signal::{Context, Info, Interrupted, SI_TKILL, is_own_code};
-use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::{FUTEX, RESTART_SYSCALL};
+use relive_sys::linux::{constants, syscall};
 use relive_sys::trampoline;
 
 /// One more than the largest signal number.

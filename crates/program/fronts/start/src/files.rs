@@ -14,11 +14,10 @@ use core::ffi::CStr;
 use core::mem::offset_of;
 use relive_patch::handover::Handover;
 use relive_sys::image::address_map::{OPENED, OPENED_BYTES, OWN, Opened};
-use relive_sys::linux::constants::MAP_FIXED_NOREPLACE;
-use relive_sys::linux::constants::PATH_MAX;
 use relive_sys::linux::constants::neg_errno::{EACCES, ENOENT};
+use relive_sys::linux::constants::{MAP_FIXED_NOREPLACE, PATH_MAX};
 use relive_sys::linux::fd_passing;
-use relive_sys::linux::syscall::number::{CLOSE, FSTAT, MMAP, NEWFSTATAT, OPEN, OPENAT};
+use relive_sys::linux::syscall::number::{CLOSE, FSTAT, GETCWD, MMAP, NEWFSTATAT, OPEN, OPENAT};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::{
     AUXV_ENTRIES_MAX, CONTROL_MAGIC, Control, ENV_CONTROL, ENV_LINK, FOLDER_BYTES_MAX, flag, mode,
@@ -28,7 +27,6 @@ use relive_trace::layout::FORMAT_VERSION;
 use relive_trace::opened::{FOUND_ONLY, HEAD_BYTES, ROOT};
 use relive_trace::saved_files::{LOADER_CACHE, source};
 
-const GETCWD: usize = 79;
 const NONE: usize = usize::MAX;
 
 /// The file settings read from the session.

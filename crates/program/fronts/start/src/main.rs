@@ -24,7 +24,7 @@ mod syscalls;
 
 use core::arch::global_asm;
 use core::ffi::CStr;
-use relive_sys::linux::{syscall, syscall_dispatch};
+use relive_sys::linux::{decimal, syscall, syscall_dispatch};
 
 relive_sys::memory_functions!("");
 
@@ -78,14 +78,9 @@ fn fail(path: &CStr, why: &str, error: isize) -> ! {
     /// The status with which a shell reports that a program can't be executed.
     const NOT_EXECUTABLE: u32 = 126;
     const STDERR: u32 = 2;
-    let mut digits = [0u8; 5];
-    let mut left = error.unsigned_abs();
-    for digit in digits.iter_mut().rev() {
-        *digit = b'0' + (left % 10) as u8;
-        left /= 10;
-    }
-    let zeros = digits.iter().take_while(|&&digit| digit == b'0').count().min(digits.len() - 1);
-    for part in [b"relive: start ", path.to_bytes(), b": ", why.as_bytes(), b" (error ", &digits[zeros..], b")\n"] {
+    let mut buffer = [0; _];
+    let digits = decimal::digits(error.unsigned_abs() as u64, &mut buffer);
+    for part in [b"relive: start ", path.to_bytes(), b": ", why.as_bytes(), b" (error ", digits, b")\n"] {
         syscall::write(STDERR, part);
     }
     syscall_dispatch::disarm();

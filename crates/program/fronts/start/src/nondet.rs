@@ -14,7 +14,7 @@ use relive_patch::handover::Handover;
 use relive_patch::nondet::{self, Kind, NondetResult, PatchedSites, ScanCache};
 use relive_sys::abi::cpuid::restrict_hwcap2;
 use relive_sys::image::address_map::{CONTROL, HANDOVER};
-use relive_sys::linux::constants::SIGILL;
+use relive_sys::linux::constants::{READ_WRITE, SIGILL};
 use relive_sys::linux::signal::{self, Context, Info};
 use relive_sys::linux::syscall::number::MMAP;
 use relive_sys::linux::syscall::{self, syscall6};
@@ -97,7 +97,6 @@ fn cpuid_table(control: &'static Control) -> Option<&'static [[u32; 6]]> {
 }
 
 fn map(fd: u32) -> Option<&'static Control> {
-    const READ_WRITE: usize = 3;
     /// `MAP_SHARED | MAP_FIXED_NOREPLACE`
     const SHARED_NOREPLACE: usize = 1 | 0x10_0000;
     let bytes = size_of::<Control>();

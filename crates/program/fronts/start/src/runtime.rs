@@ -9,12 +9,12 @@ use crate::{fail, files, kernel, load};
 use core::ffi::CStr;
 use relive_sys::image::address_map::OWN;
 use relive_sys::image::elf::{Elf, HEAD_BYTES};
+use relive_sys::linux::constants::PT_DYNAMIC;
 use relive_sys::linux::syscall;
 
 const NAME: &CStr = c"relive's runtime";
 const AT_HWCAP2: usize = 26;
 const HWCAP2_FSGSBASE: usize = 2;
-const PT_DYNAMIC: u32 = 2;
 const DT_SYMTAB: usize = 6;
 const DT_RELA: usize = 7;
 const DT_RELASZ: usize = 8;

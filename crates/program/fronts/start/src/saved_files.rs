@@ -13,8 +13,9 @@ use relive_sys::linux::copy_file::{self, Content, Shared, save_file, save_shared
 use relive_sys::linux::syscall::{self, Stat};
 use relive_trace::control::{Control, FOLDER_BYTES_MAX, mode};
 use relive_trace::fd_passing::FdRequest;
+use relive_trace::fnv;
 use relive_trace::layout::NONE;
-use relive_trace::saved_files::{ENTRY_WORDS, Name, changed_since, extend_hash, hash, link, source};
+use relive_trace::saved_files::{ENTRY_WORDS, Name, changed_since, hash, link, source};
 
 /// More entries than the list of one image's opened files has room for.
 const ENTRIES: usize = 8192;
@@ -152,7 +153,7 @@ fn save_through_launcher(fd: u32, hash: u64, name: &Name) {
 
 /// The name of the file that holds an executable's canonical path, from which the loader expands `$ORIGIN`.
 fn canonical_name(hash: u64, version: [u64; 3]) -> Name {
-    Name::new(b"", extend_hash(hash, b"\0"), version)
+    Name::new(b"", fnv::extend(hash, b"\0"), version)
 }
 
 /// In a recording, saves the canonical path of the executable that was opened as `path`.
@@ -189,7 +190,7 @@ pub(crate) fn find(path: &CStr) -> Option<Entry> {
     let present = present_hash(path);
     // A replay does not change its working directory, and the recorded one may be gone.
     let recorded = match entries().find(|entry| entry.source == source::WORKING_FOLDER) {
-        Some(folder) if !path.to_bytes().starts_with(b"/") => extend_hash(folder.hash, path.to_bytes()),
+        Some(folder) if !path.to_bytes().starts_with(b"/") => fnv::extend(folder.hash, path.to_bytes()),
         _ => present,
     };
     // The loader asks whether some files exist before it opens them, which lists them as folders too.

@@ -2,13 +2,12 @@
 
 use crate::fail;
 use relive_sys::image::address_map::SCRATCH;
-use relive_sys::linux::constants::MAP_FIXED_NOREPLACE;
+use relive_sys::linux::constants::{MAP_FIXED_NOREPLACE, READ_WRITE};
 use relive_sys::linux::syscall::number::MMAP;
 use relive_sys::linux::syscall::{self, MAP_PRIVATE_ANONYMOUS, syscall6};
 
 /// The arguments and the environment take 6 MiB at most, and the rest is small.
 const BYTES: usize = 16 << 20;
-const READ_WRITE: usize = 3;
 
 /// A bump allocator whose memory is freed all at once.
 #[derive(Debug)]

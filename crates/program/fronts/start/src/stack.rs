@@ -12,7 +12,9 @@ use core::ffi::{CStr, c_char};
 use relive_patch::handover::{AT_HANDOVER, Handover};
 use relive_sys::image::address_map::{RECORDED_AUXV, STACK_END, STACK_MAX};
 use relive_sys::linux::constants;
-use relive_sys::linux::constants::{AT_ENTRY, AT_EXECFN, AT_IGNORE, AT_NULL, AT_PHDR, AT_PHNUM, PAGE, PROT_EXEC};
+use relive_sys::linux::constants::{
+    AT_ENTRY, AT_EXECFN, AT_IGNORE, AT_NULL, AT_PHDR, AT_PHNUM, PAGE, PROT_EXEC, READ_WRITE,
+};
 
 const AT_BASE: usize = 7;
 const AT_PLATFORM: usize = 15;
@@ -20,7 +22,6 @@ const AT_BASE_PLATFORM: usize = 24;
 const AT_RANDOM: usize = 25;
 const AT_HWCAP2: usize = 26;
 
-const READ_WRITE: usize = 3;
 const MAP_GROWSDOWN: usize = 0x100;
 const MAP_STACK: usize = 0x2_0000;
 /// The fixed number of slots for the auxiliary vector. Its length varies between kernels, which must not move the

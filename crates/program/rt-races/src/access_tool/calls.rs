@@ -17,14 +17,13 @@ use core::sync::atomic::{AtomicU64, Ordering};
 use relive_accesses::{Kind, TrackedCall, TrackedFunction};
 use relive_dbi::read_own_memory;
 use relive_sys::image::real_symbol::{glibc_minor, next_default_symbol, next_symbol};
+use relive_sys::linux::constants::PAGE_U64;
 use relive_sys::linux::maps;
 use relive_sys::linux::signal::is_own_code;
 use relive_sys::sync::lock::Lock;
 use relive_trace::races::UNOBSERVED_FUNCTIONS;
 use shapes::{Memory, ReturnedCall};
 use table::{ROWS, UNMODELLED_ALIASES};
-
-const PAGE_BYTES: u64 = 4096;
 
 struct Known {
     /// The address range of libc's code.
@@ -148,11 +147,11 @@ impl OwnMemory {
 impl Memory for OwnMemory {
     fn byte(&self, address: u64) -> Option<u8> {
         // A scan enters a new page at its first byte, so that is the only byte to probe.
-        if address.is_multiple_of(PAGE_BYTES) && !self.0.get().contains(&(address / PAGE_BYTES)) {
+        if address.is_multiple_of(PAGE_U64) && !self.0.get().contains(&(address / PAGE_U64)) {
             if read_own_memory(address, &mut [0]) == 0 {
                 return None;
             }
-            self.mark_readable(address / PAGE_BYTES);
+            self.mark_readable(address / PAGE_U64);
         }
         // SAFETY: by the trait's contract, the function read this byte or the one before it. That byte is on the same
         // page, unless the kernel has just read this one. A program that unmaps the page meanwhile does so while its
@@ -161,8 +160,8 @@ impl Memory for OwnMemory {
     }
 
     fn begins(&self, address: u64) {
-        if address >= PAGE_BYTES {
-            self.mark_readable(address / PAGE_BYTES);
+        if address >= PAGE_U64 {
+            self.mark_readable(address / PAGE_U64);
         }
     }
 }

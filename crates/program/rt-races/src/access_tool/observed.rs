@@ -135,7 +135,7 @@ struct Known {
     containers: Option<BTreeMap<u64, u64>>,
 }
 
-const PAGE_BITS: u32 = 12;
+const PAGE_BITS: u32 = relive_sys::linux::constants::PAGE.ilog2();
 
 static KNOWN: Lock<Known> =
     Lock::new(Known { files: Vec::new(), anonymous_pages: BTreeSet::new(), functions: Vec::new(), containers: None });

@@ -14,9 +14,8 @@
 //! not the program's concern.
 
 use super::Detector;
-use crate::access_tool;
 use crate::result_file::read_input;
-use crate::{Pass, openmp};
+use crate::{Pass, access_tool, openmp};
 use alloc::collections::BTreeMap;
 use core::ops::Range;
 use relive_accesses::{Kind, explicit_access};

@@ -1,8 +1,7 @@
 //! Handles what happens to memory outside instrumented code: mappings, allocations, frees and system calls.
 
 use super::Detector;
-use crate::access_tool;
-use crate::{Content, Pass, atomics, hooks};
+use crate::{Content, Pass, access_tool, atomics, hooks};
 use core::ops::Range;
 use relive_happens_before::{Line, Touch, split_lines};
 

@@ -1,8 +1,7 @@
 //! Writes the results of the detection pass for the launcher.
 
 use super::Detector;
-use crate::Pass;
-use crate::access_tool;
+use crate::{Pass, access_tool};
 use alloc::vec::Vec;
 use relive_happens_before::{Kind, Race, ranges};
 use relive_rt::state::control;

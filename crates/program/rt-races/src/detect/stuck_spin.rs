@@ -8,9 +8,8 @@
 //! Sticky reads are disabled in such a pass (`submit.rs`).
 
 use super::Detector;
-use crate::Pass;
-use crate::access_tool;
 use crate::process_exit::pause;
+use crate::{Pass, access_tool};
 use alloc::vec::Vec;
 use relive_happens_before::{Clock, Line};
 use relive_rt::state::control;

@@ -5,10 +5,9 @@
 //! instrumentation skips them. The same holds for writes below the stack pointer, where the thread takes leases.
 
 use super::{Detector, signal_progress};
-use crate::access_tool;
 use crate::memory::ProcessHost;
 use crate::result_file::read_input;
-use crate::{AccessLog, Pass, is_in_allocator, single_threaded};
+use crate::{AccessLog, Pass, access_tool, is_in_allocator, single_threaded};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;

@@ -6,8 +6,7 @@
 use super::blocks::Block;
 use super::report_limit::RacingPair;
 use super::{Operation, Origin, Record};
-use crate::access_tool;
-use crate::{thread_names, tls};
+use crate::{access_tool, thread_names, tls};
 use alloc::vec::Vec;
 use core::ops::Range;
 use relive_happens_before::{Kind, Touch};

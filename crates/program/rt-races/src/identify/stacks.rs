@@ -11,6 +11,7 @@ use core::ops::Range;
 use relive_happens_before::Table;
 use relive_rt::state::thread;
 use relive_sys::interpose::runtime_stack;
+use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::maps;
 use relive_sys::linux::signal::is_own_code;
 use relive_trace::races::result_file::STACK_WORDS_MAX;
@@ -28,6 +29,7 @@ const WORDS_MAX: usize = 4 << 20;
 /// The number of requests without room between two sweeps for unused stacks. A sweep visits every stack, so the
 /// interval doubles whenever a sweep frees less than an eighth of the limit.
 const SWEEP_INTERVAL: u32 = 1024;
+const SWEEP_INTERVAL_MAX: u32 = 64 * SWEEP_INTERVAL;
 /// The number of saved registers.
 const REGISTERS: usize = 8;
 
@@ -142,7 +144,7 @@ impl Stacks {
             self.known.retain(|_, stack| Arc::strong_count(stack) > 1);
             self.words = self.known.values().map(|stack| stack.len()).sum();
             self.sweep_interval = if before - self.words < WORDS_MAX / 8 {
-                (self.sweep_interval * 2).min(64 * SWEEP_INTERVAL)
+                (self.sweep_interval * 2).min(SWEEP_INTERVAL_MAX)
             } else {
                 SWEEP_INTERVAL
             };
@@ -290,7 +292,7 @@ fn read_by_kernel(pointer: u64, into: &mut [u64]) -> usize {
     let mut read = 0;
     while read < bytes.len() {
         let from = pointer + read as u64;
-        let part = (4096 - from as usize % 4096).min(bytes.len() - read);
+        let part = (PAGE - from as usize % PAGE).min(bytes.len() - read);
         if relive_dbi::read_own_memory(from, &mut bytes[read..read + part]) < part {
             break;
         }

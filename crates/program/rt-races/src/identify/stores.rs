@@ -1,8 +1,7 @@
 //! Recognises two kinds of plain store that need a treatment of their own.
 
-use crate::Access;
-use crate::access_tool;
 use crate::hooks::word_at;
+use crate::{Access, access_tool};
 use alloc::collections::BTreeMap;
 use relive_accesses::update::{UPDATE_BYTES_MAX, load_feeds_store, modifies_memory};
 use relive_dbi::read_own_memory;

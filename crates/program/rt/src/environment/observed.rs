@@ -3,11 +3,10 @@
 //! They are the results of one event on no object: a header with their length, then one value record per eight
 //! bytes. Value records exist in every trace, also in one made with `--order-only`.
 
-use crate::gate::imposed;
 use crate::gate::operation::Action;
 use crate::gate::replay::cursor::Cursor;
 use crate::gate::steering::steering;
-use crate::gate::{divergence, record, replay};
+use crate::gate::{divergence, imposed, record, replay};
 use crate::state::thread;
 use crate::{Mode, mode};
 use relive_order::Kind;

@@ -19,12 +19,11 @@ pub mod conditions;
 mod lock_deps;
 
 use crate::gate::steering::steering;
-use crate::scheduler;
 use crate::state::invariant::{self, Invariant};
 use crate::state::slow_path;
 use crate::state::thread::{self, Thread};
 use crate::stream::writer;
-use crate::upcalls;
+use crate::{scheduler, upcalls};
 use core::sync::atomic::{AtomicU64, Ordering};
 pub use lock_deps::{locked, locked_no_signals, set_last_thread, try_jump, try_locked, try_same_thread};
 pub(crate) use lock_deps::{locked_after_all, track};
@@ -34,8 +33,7 @@ use relive_order::{CheckHash, Kind, stamp};
 use relive_patch::nondet::tsc_trap;
 use relive_sys::abi::tls;
 use relive_trace::layout::ChunkHeader;
-use relive_trace::record::Record;
-use relive_trace::record::instruction;
+use relive_trace::record::{Record, instruction};
 
 /// The calling thread's current chunk, or null if its next event can't take the fast path.
 ///

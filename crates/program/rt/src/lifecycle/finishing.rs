@@ -9,13 +9,11 @@ use crate::gate::{kernel_clock, replay};
 use crate::state::control::{self, Mode};
 use crate::state::slow_path;
 use crate::state::thread::{self, Thread};
-use crate::stream::unsupported;
-use crate::stream::writer;
+use crate::stream::{unsupported, writer};
 use crate::upcalls;
 use core::sync::atomic::Ordering;
 use relive_trace::control::turn as state;
-use relive_trace::layout::THREAD_FINISHED;
-use relive_trace::layout::end;
+use relive_trace::layout::{THREAD_FINISHED, end};
 
 /// Called when the start routine has returned or the thread is being unwound. Returns whether a replay must make this
 /// thread the last of its process to exit, because it was the last in the recording and so ran the exit handlers.

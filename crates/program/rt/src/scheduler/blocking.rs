@@ -4,6 +4,7 @@
 //! deadlock the program, and a wrong "yes" costs two context switches.
 
 use crate::upcalls;
+use relive_sys::linux::constants::open::S_IFMT;
 use relive_sys::linux::syscall::number::{NEWFSTATAT, PREADV2, PWRITEV2, READ, WRITE};
 use relive_sys::linux::syscall::{self, EPIPE, syscall6};
 use relive_syscall_table::Blocking;
@@ -64,12 +65,11 @@ pub(super) fn try_on_pipe(number: usize, &[fd, buffer, bytes, ..]: &[usize; 6]) 
 
 /// Whether a file with this mode and device number is a regular file, a folder, or a device like `/dev/null`.
 fn never_waits(mode: u32, device: u64) -> bool {
-    const TYPE: u32 = 0o170_000;
     const REGULAR_AND_FOLDER: [u32; 2] = [0o100_000, 0o040_000];
     const CHARACTERS: u32 = 0o020_000;
     /// `null`, `zero`, `full`, `random` and `urandom`.
     const PROMPT_DEVICES: [u64; 5] = [0x103, 0x105, 0x107, 0x108, 0x109];
-    REGULAR_AND_FOLDER.contains(&(mode & TYPE)) || mode & TYPE == CHARACTERS && PROMPT_DEVICES.contains(&device)
+    REGULAR_AND_FOLDER.contains(&(mode & S_IFMT)) || mode & S_IFMT == CHARACTERS && PROMPT_DEVICES.contains(&device)
 }
 
 /// Whether the path names a file whose opening may block, as that of a FIFO or a terminal does.

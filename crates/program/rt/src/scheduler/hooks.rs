@@ -5,10 +5,9 @@ use super::debugger::{diversion, libc_ids};
 use super::futex::{self, Wait};
 use super::queue::{self, Queue, State};
 use super::{
-    blocking, code, debugger, driven, follows_schedule, holds, inspection, leaving, perturbation, policy, position,
-    recording, replaying, script, starting, stopping,
+    blocking, code, debugger, delaying, driven, follows_schedule, holds, inspection, leaving, perturbation, policy,
+    position, recording, replaying, sampling, script, stalls, starting, stopping, store_buffer,
 };
-use super::{delaying, sampling, stalls, store_buffer};
 use crate::state::level::is_syscall_level;
 use crate::state::thread::Thread;
 use crate::state::{control, log, opaque};

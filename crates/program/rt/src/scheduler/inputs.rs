@@ -9,6 +9,7 @@ use crate::state::checked_memory;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_sys::linux::clock::{self, Deadline};
+use relive_sys::linux::constants::TIMER_ABSTIME;
 use relive_sys::linux::syscall::number::{CLOCK_GETTIME, GETRANDOM, GETTIMEOFDAY, READ, TIME};
 use relive_sys::linux::syscall::{self};
 use relive_syscall_table::{Call, Timeout};
@@ -168,7 +169,6 @@ impl Limit {
 
     /// The limit of a call with this `row`. A deadline in `arguments` is changed to one by the kernel's clock, in `room`.
     pub(crate) fn of_call(row: &Call, arguments: &mut [usize; 6], room: &mut [u64; 2]) -> Option<Self> {
-        const TIMER_ABSTIME: usize = 1;
         match row.timeout? {
             Timeout::Milliseconds(index) => {
                 Self::after(u64::try_from(arguments[usize::from(index)] as i32).ok()? * 1_000_000)

@@ -6,8 +6,10 @@ mod deciding;
 mod requests;
 
 use super::queue::{self, Locked, Poll, Queue};
-use super::{code, debugger, direct, driven, holds, leaving, log, marks, policy, position, script};
-use super::{delaying, sampling, slow_clocks, stalls};
+use super::{
+    code, debugger, delaying, direct, driven, holds, leaving, log, marks, policy, position, sampling, script,
+    slow_clocks, stalls,
+};
 use crate::state::cell::OnlyCells;
 use crate::state::invariant::{self, Invariant};
 use crate::state::thread::Thread;

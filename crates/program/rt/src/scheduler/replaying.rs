@@ -5,8 +5,9 @@
 //! call record, and the first tick after the operation.
 
 use super::futex::{self, Wait};
-use super::store_buffer;
-use super::{Serial, debugger, direct, driven, inspection, is_anchor, marks, natively, position, queue, restoring};
+use super::{
+    Serial, debugger, direct, driven, inspection, is_anchor, marks, natively, position, queue, restoring, store_buffer,
+};
 use crate::state::cell::OnlyCells;
 use crate::state::invariant::{self, Invariant};
 use crate::state::level::is_syscall_level;

@@ -10,6 +10,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use relive_dbi::{COUNTDOWN_DEPTHS, COUNTDOWNS, Context, Countdown, Gpr};
 use relive_strategy::random;
 use relive_sys::interpose::runtime_stack;
+use relive_sys::linux::constants::PR_SET_NAME;
 
 /// The countdowns of atomic instructions and of calls. The other points differ between runs, and must not share these.
 const OF_SYNCHRONISATION: usize = 4096;
@@ -74,7 +75,6 @@ pub(super) fn takes_event(thread: &Thread) -> bool {
 
 /// Called before a `prctl`. A thread that only compiles the program's code gets no points.
 pub(super) fn note_name(thread: &Thread, &[option, address, ..]: &[usize; 6]) {
-    const PR_SET_NAME: usize = 15;
     let mut name = [0; COMPILER_THREADS[0].len()];
     if option == PR_SET_NAME && checked_memory::read(address, &mut name) {
         thread.serial.recording.is_spared.set(COMPILER_THREADS.contains(&&name));

@@ -15,8 +15,7 @@ use relive_dbi::{Context, Gpr};
 use relive_strategy::{priority, random};
 use relive_sys::linux::{clock, syscall};
 use relive_trace::control::scheduler::{Member, strategy};
-use relive_trace::script::Window;
-use relive_trace::script::{Preemption, ScriptFile, ThreadRun};
+use relive_trace::script::{Preemption, ScriptFile, ThreadRun, Window};
 
 /// How much longer than twice its logged wait the other threads wait for a thread whose run it is.
 const PATIENCE_NS: u64 = 50_000_000;

@@ -7,12 +7,12 @@ use super::inputs::{nanoseconds, pair_of, read_pair, write_time};
 use super::policy;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_sys::linux::clock;
+use relive_sys::linux::constants::TIMER_ABSTIME;
 use relive_sys::linux::constants::neg_errno::EINTR;
 use relive_sys::linux::syscall::number::{ALARM, NANOSLEEP, SETITIMER, TIMER_SETTIME, TIMERFD_SETTIME};
 use relive_syscall_table::{Call, Timeout};
 use relive_trace::script::source;
 
-const TIMER_ABSTIME: usize = 1;
 const MICROSECOND: u64 = 1000;
 const PAIR_BYTES: usize = size_of::<[u64; 2]>();
 

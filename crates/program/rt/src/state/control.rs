@@ -6,11 +6,9 @@ pub(crate) mod plan;
 
 use super::launcher_fds;
 use crate::state::level::is_syscall_level;
-use crate::state::log;
-use crate::state::opaque;
+use crate::state::{log, opaque};
 use core::ffi::CStr;
-use core::sync::atomic::AtomicBool;
-use core::sync::atomic::{AtomicPtr, AtomicU8, AtomicU32, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU8, AtomicU32, AtomicU64, Ordering};
 pub use plan::{Plan, plan};
 use relive_sys::abi::{tls, valgrind};
 use relive_sys::interpose::runtime_stack;

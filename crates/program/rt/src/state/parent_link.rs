@@ -3,6 +3,7 @@
 //! The interceptor that starts an image writes the variable, and the image's start-up code reads it.
 
 use core::ffi::CStr;
+use relive_sys::linux::decimal;
 use relive_trace::control::{ENV_CONTROL, ENV_LINK, ENV_TRANSLATE};
 
 /// Identifies the thread that started a process image.
@@ -38,15 +39,7 @@ impl ParentLink {
         push(ENV_LINK.as_bytes());
         for (separator, value) in [(b'=', self.parent as u64), (b'.', self.child_number as u64), (b'.', self.clock)] {
             push(&[separator]);
-            let mut digits = [0; 20];
-            let mut v = value;
-            let mut first = digits.len();
-            while first == digits.len() || v > 0 {
-                first -= 1;
-                digits[first] = b'0' + (v % 10) as u8;
-                v /= 10;
-            }
-            push(&digits[first..]);
+            push(decimal::digits(value, &mut [0; _]));
         }
         push(&[0]);
         at

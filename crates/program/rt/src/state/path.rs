@@ -3,6 +3,7 @@
 use super::control;
 use crate::state::control::Mode;
 use core::ffi::CStr;
+use relive_sys::linux::decimal;
 use relive_trace::opened::OPENED;
 
 /// Concatenates `parts` into a C string in `into`. Returns `None` if they do not fit.
@@ -116,15 +117,12 @@ impl Path {
     }
 
     fn decimal(&mut self, value: u32, least: usize) {
-        let mut digits = [0u8; 10];
-        let mut v = value;
-        for d in digits.iter_mut().rev() {
-            *d = b'0' + (v % 10) as u8;
-            v /= 10;
+        let mut buffer = [0; _];
+        let digits = decimal::digits(value.into(), &mut buffer);
+        for _ in digits.len()..least {
+            self.push(b"0");
         }
-        let most = digits.len() - least;
-        let first = digits[..most].iter().position(|&d| d != b'0').unwrap_or(most);
-        self.push(&digits[first..]);
+        self.push(digits);
     }
 }
 

@@ -2,10 +2,9 @@
 
 use core::arch::asm;
 use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use relive_sys::linux::syscall::number::{PKEY_ALLOC, PKEY_FREE};
 use relive_sys::linux::syscall::syscall6;
 
-const PKEY_ALLOC: usize = 330;
-const PKEY_FREE: usize = 331;
 const KEYS: usize = 16;
 
 /// A bit for each allocated key. Bit 0 is set once there has been one, which shows that the processor has PKRU.

@@ -9,8 +9,7 @@
 
 use super::object_clock;
 use core::ops::Range;
-use core::sync::atomic::AtomicBool;
-use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering, fence};
+use core::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 use relive_sys::linux::{maps, syscall};
 
 /// The bits of an offset that count. They are the same within a file's slot in the replay's pool.

@@ -46,7 +46,7 @@ use relive_order::kind::Family;
 use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::syscall;
-use relive_trace::layout::{ChunkHeader, NONE};
+use relive_trace::layout::ChunkHeader;
 
 /// The runtime's state of one thread. It is not `Sync`, so a reference cannot leave the thread that got it.
 #[repr(C)]
@@ -66,7 +66,7 @@ pub struct Thread {
     pub vdso_clock_reads: Cell<(u32, u32)>,
     /// The thread's index in the recording.
     pub index: Shared<u32>,
-    /// The parent's index, or [`NONE`].
+    /// The parent's index, or [`relive_trace::layout::NONE`].
     pub parent: Cell<u32>,
     /// The thread's position among its parent's children.
     pub child_number: Cell<u32>,
@@ -256,9 +256,10 @@ pub fn current_if_known() -> Option<&'static Thread> {
 
 /// Returns memory for a thread state, with the top of the runtime stack and the locals that belong to it.
 fn allocate_memory() -> Option<(*mut Thread, usize, Locals)> {
+    const UNCLAIMED_MAX: u32 = 256;
     let reused = {
         let mut r = REGISTRY.lock();
-        if r.unclaimed > 256 {
+        if r.unclaimed > UNCLAIMED_MAX {
             r.sweep();
         }
         let state = r.free;
@@ -443,6 +444,3 @@ pub unsafe fn adopt(state: *const Thread) {
         runtime_stack::install((*state).runtime_stack.get());
     }
 }
-
-/// The parent index of a thread without a parent.
-pub const NO_PARENT: u32 = NONE;

@@ -8,7 +8,8 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::constants::neg_errno::{EFAULT, EINTR};
-use relive_sys::linux::syscall::number::FTRUNCATE;
+use relive_sys::linux::constants::open::O_CREAT;
+use relive_sys::linux::syscall::number::{FLOCK, FTRUNCATE};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::fd_passing::FdRequest;
 use relive_trace::saved_process::{Head, Item};
@@ -26,9 +27,7 @@ pub(crate) struct SnapshotFile {
 impl SnapshotFile {
     /// Creates the file of the segment with the index `file`.
     pub(crate) fn create(file: u32, head: Head) -> Option<Self> {
-        const FLOCK: usize = 73;
         const LOCK_EX: usize = 2;
-        const O_CREAT: u32 = 0o100;
         let opened =
             launcher_fds::open(Path::snapshot(file).as_bytes(), syscall::O_RDWR | O_CREAT, FdRequest::Snapshot(file));
         let fd = u32::try_from(opened).ok()?;

@@ -16,12 +16,11 @@ use crate::tools::dbi;
 use relive_dbi::Context;
 use relive_sys::linux::constants::neg_errno::{EAGAIN, EINVAL, ENOMEM, ENOSYS};
 use relive_sys::linux::constants::{CLONE_THREAD, CLONE_VFORK, SIGCHLD};
-use relive_sys::linux::syscall::number::{CLONE, FORK, VFORK};
+use relive_sys::linux::syscall::number::{CLONE, FORK, PIDFD_OPEN, VFORK};
 
 const VM: usize = 0x100;
 const SIGHAND: usize = 0x800;
 const PIDFD: usize = 0x1000;
-const PIDFD_OPEN: usize = 434;
 const SETTLS: usize = 0x8_0000;
 const PARENT_SETTID: usize = 0x10_0000;
 const CHILD_CLEARTID: usize = 0x20_0000;

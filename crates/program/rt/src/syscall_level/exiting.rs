@@ -13,9 +13,9 @@ use crate::scheduler::{self, direct};
 use crate::state::{control, log, thread, vfork_child};
 use crate::tools::dbi;
 use relive_dbi::{Context, RESTART};
-use relive_sys::linux::constants::{SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
+use relive_sys::linux::constants::{SIGILL, SIGSEGV, SIGSYS, SIGTRAP, X_OK};
 use relive_sys::linux::signal::{self, Info, bit};
-use relive_sys::linux::syscall::number::{EXECVE, EXIT_GROUP};
+use relive_sys::linux::syscall::number::{EXECVE, EXIT_GROUP, FACCESSAT2};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::layout::NONE;
 use relive_trace::layout::fatal::{FatalSignal, is_crash_signal};
@@ -91,10 +91,8 @@ pub(super) fn execute(task: &Task, number: usize, arguments: &[usize; 6]) -> isi
 }
 
 fn is_executable(number: usize, &[first, second, _, _, fifth, _]: &[usize; 6]) -> bool {
-    const FACCESSAT2: usize = 439;
     const AT_FDCWD: usize = -100isize as usize;
     const AT_EACCESS: usize = 0x200;
-    const X_OK: usize = 1;
     let [folder, path, flags] = if number == EXECVE { [AT_FDCWD, first, 0] } else { [first, second, fifth] };
     // SAFETY: the kernel checks the program's path, and writes nothing.
     recorded(FACCESSAT2, || unsafe { syscall6(FACCESSAT2, folder, path, X_OK, flags | AT_EACCESS, 0, 0) }) == 0

@@ -24,7 +24,7 @@ use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use relive_dbi::Context;
 use relive_sys::linux::constants::futex::{CLOCK_REALTIME, LOCK_PI, LOCK_PI2, PRIVATE_FLAG, WAIT_REQUEUE_PI};
 use relive_sys::linux::syscall::number::{
-    CLONE, CLONE3, EXECVE, EXECVEAT, EXIT_GROUP, FORK, FUTEX, MMAP, SHMAT, VFORK,
+    CLONE, CLONE3, EXECVE, EXECVEAT, EXIT_GROUP, FORK, FUTEX, GETPPID, MMAP, SHMAT, VFORK,
 };
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_sys::sync::lock::Lock;
@@ -133,7 +133,6 @@ fn take_with_signals_blocked(mark: Mark) -> Option<()> {
 
 /// The id of the parent of a recorded process, or 0 if that is the launcher.
 fn parent_pid() -> u32 {
-    const GETPPID: usize = 110;
     // SAFETY: the call has no arguments.
     let parent = unsafe { syscall6(GETPPID, 0, 0, 0, 0, 0, 0) } as u32;
     // In a new PID namespace the call returns 0.

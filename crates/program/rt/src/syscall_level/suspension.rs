@@ -9,11 +9,10 @@ use crate::scheduler::{self, direct};
 use crate::state::{thread, vfork_child};
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use core::sync::atomic::{AtomicBool, AtomicPtr};
-use relive_sys::linux::constants::{MAP_ANONYMOUS, P_PID, WEXITED};
+use relive_sys::linux::constants::{MAP_ANONYMOUS, P_PID, PAGE, WEXITED};
 use relive_sys::linux::syscall::number::WAITID;
 use relive_sys::linux::syscall::{self, syscall6};
 
-const PAGE: usize = 4096;
 const POLL_US: u64 = 1000;
 
 /// Whether this process's parent is suspended, and in a recording the word that lets it go on.

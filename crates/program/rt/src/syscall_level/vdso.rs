@@ -13,13 +13,14 @@ use relive_patch::handover::AT_HANDOVER;
 use relive_patch::nondet::tsc_trap;
 use relive_patch::vdso::Vdso;
 use relive_sys::image::address_map::{EMULATED_VDSO, VDSO};
-use relive_sys::linux::constants::{AT_NULL, AT_SYSINFO_EHDR, MAP_ANONYMOUS, MAP_FIXED_NOREPLACE, PROT_EXEC};
-use relive_sys::linux::syscall::number::{CLOCK_GETTIME, MMAP, MPROTECT};
+use relive_sys::linux::constants::{
+    AT_NULL, AT_SYSINFO_EHDR, MAP_ANONYMOUS, MAP_FIXED_NOREPLACE, MAP_PRIVATE, PROT_EXEC, PROT_READ, READ_WRITE,
+};
+use relive_sys::linux::syscall::number::{CLOCK_GETRES, CLOCK_GETTIME, MMAP, MPROTECT};
 use relive_sys::linux::syscall::syscall6;
 
 const BYTES: usize = 4096;
 const PAGE: Range<usize> = EMULATED_VDSO..EMULATED_VDSO + BYTES;
-const CLOCK_GETRES: usize = 229;
 
 /// The address of `clock_gettime` in the kernel's vDSO, or 0.
 static KERNEL_CLOCK_GETTIME: AtomicUsize = AtomicUsize::new(0);
@@ -87,9 +88,6 @@ unsafe extern "C" {
 /// # Safety
 /// The program must not have started, and nothing may look for the handover later.
 pub(super) unsafe fn install(image: &Image) -> bool {
-    const PROT_READ: usize = 1;
-    const READ_WRITE: usize = 3;
-    const MAP_PRIVATE: usize = 2;
     let (start, end) = (&raw const relive_vdso, &raw const relive_vdso_end);
     // SAFETY: the mapping is new and larger than the file. The vector lies on the program's stack, and ends with `AT_NULL`.
     unsafe {

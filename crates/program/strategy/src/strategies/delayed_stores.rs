@@ -12,6 +12,9 @@ use crate::{Decision, Probe, slice};
 const EAGERNESS: u64 = 6;
 /// Half of the windows are followed by a yield, at one of the next so many points.
 const POINTS_TO_YIELD_MAX: u64 = 3;
+/// Yields become rarer in a long run: their mean distance grows by one after this many points.
+const SLOWING_POINTS: u64 = 64;
+const CALM_SCALES: u64 = 7;
 const PLACES: usize = 512;
 
 #[derive(Debug)]
@@ -50,7 +53,7 @@ impl Strategy for DelayedStores {
     fn at_point(&mut self, random: &mut Random, point: u64) -> Decision {
         let is_due = self.points_to_yield == 1;
         self.points_to_yield = self.points_to_yield.saturating_sub(1);
-        if is_due || self.calm == 0 && random.one_in(self.points_per_yield + point / 64) {
+        if is_due || self.calm == 0 && random.one_in(self.points_per_yield + point / SLOWING_POINTS) {
             Decision::Yield
         } else {
             Decision::Continue
@@ -68,7 +71,7 @@ impl Strategy for DelayedStores {
         if random.below(EAGERNESS + u64::from(*occasions)) >= EAGERNESS {
             return None;
         }
-        self.calm = (1 << random.below(7)) - 1;
+        self.calm = (1 << random.below(CALM_SCALES)) - 1;
         self.points_to_yield = if random.one_in(2) { 1 + random.below(POINTS_TO_YIELD_MAX) } else { 0 };
         let [stores, loads] = [3, 4].map(|doublings| 1 << random.below(doublings));
         Some(Probe { passed_stores: random.below(stores), loads: 1 + random.below(2 * loads) })

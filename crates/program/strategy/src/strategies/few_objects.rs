@@ -41,13 +41,14 @@ impl Strategy for FewObjects {
     }
 
     fn yields_at(&self, random: &mut Random, place: u64) -> Option<u64> {
+        const LATE_STEPS: u64 = 24;
         if !random::output(place >> self.size_bits ^ self.salt).is_multiple_of(self.rarity) {
             return None;
         }
         match random.below(8) {
             0 => Some(0),
             1 | 2 => Some(1),
-            3 => Some(2 + random.below(24)),
+            3 => Some(2 + random.below(LATE_STEPS)),
             _ => None,
         }
     }

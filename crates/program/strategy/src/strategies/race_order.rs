@@ -14,6 +14,10 @@ const PAIRS_MAX: usize = 3;
 /// Threads share their state if their indices are equal modulo this.
 const THREADS: usize = 256;
 const CHOICES_PER_SLICE: u64 = 128;
+/// The slices after which a hold gives way: few in most runs, and many in one of `PATIENT_RARITY`.
+const SHORT_PATIENCE: u64 = 8;
+const LONG_PATIENCE: u64 = 256;
+const PATIENT_RARITY: u64 = 4;
 
 #[derive(Debug)]
 pub(crate) struct RaceOrder {
@@ -45,7 +49,7 @@ impl RaceOrder {
             passing: random.below(passing_max),
             is_adjacent: !random.one_in(3),
             counts_early: random.one_in(2),
-            patience: if random.one_in(4) { 256 } else { 8 },
+            patience: if random.one_in(PATIENT_RARITY) { LONG_PATIENCE } else { SHORT_PATIENCE },
             released: None,
             choices: 0,
         }

@@ -13,7 +13,7 @@ use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering
 use relive_sys::abi::cpuid::Leaf;
 use relive_sys::image::address_map::{OWN, PATCHED_SITES};
 use relive_sys::linux::constants::neg_errno::EEXIST;
-use relive_sys::linux::constants::{PAGE, PATH_MAX};
+use relive_sys::linux::constants::{PAGE, PATH_MAX, READ_WRITE};
 use relive_sys::linux::syscall::number::{MMAP, MPROTECT};
 use relive_sys::linux::syscall::{self, syscall6};
 
@@ -60,7 +60,6 @@ pub struct PatchedSites {
 impl PatchedSites {
     /// The calling process's table, mapped on first use. `None` if `mmap` fails.
     pub fn own() -> Option<&'static Self> {
-        const READ_WRITE: usize = 3;
         /// `MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED_NOREPLACE`
         const FRESH: usize = 2 | 0x20 | 0x4000 | 0x10_0000;
         // SAFETY: `MAP_FIXED_NOREPLACE` never replaces an existing mapping.

@@ -3,7 +3,7 @@
 //! Both follow the same layout: the loader maps the program and chooses addresses until the preloaded library takes
 //! over.
 
-use crate::linux::constants::PAGE;
+use crate::linux::constants::{PAGE, READ_WRITE};
 use crate::linux::syscall::CODE_CACHE;
 use core::ops::Range;
 
@@ -201,7 +201,6 @@ impl Break {
     pub unsafe fn set(&mut self, wanted: usize) -> usize {
         use crate::linux::syscall::number::{MMAP, MUNMAP};
         use crate::linux::syscall::syscall6;
-        const READ_WRITE: usize = 3;
         const PRIVATE_ANONYMOUS_AT: usize = 2 | 0x20 | 0x10_0000;
         let Some((new, change)) = self.change(wanted) else { return self.now };
         // SAFETY: the caller guarantees that memory above the new break is no longer used.

@@ -7,8 +7,10 @@
 
 use linux_raw_sys::{auxvec, elf, general, prctl};
 
-// The size of a page, and the longest path with its NUL.
+// The sizes of a page and of a huge one, and the longest path with its NUL.
 pub const PAGE: usize = 4096;
+pub const PAGE_U64: u64 = PAGE as u64;
+pub const HUGE_PAGE: usize = 2 << 20;
 pub const PATH_MAX: usize = general::PATH_MAX as usize;
 
 // Signal numbers.
@@ -51,6 +53,7 @@ pub const SIGEV_THREAD: i32 = general::SIGEV_THREAD as i32;
 pub const PROT_READ: usize = general::PROT_READ as usize;
 pub const PROT_WRITE: usize = general::PROT_WRITE as usize;
 pub const PROT_EXEC: usize = general::PROT_EXEC as usize;
+pub const READ_WRITE: usize = PROT_READ | PROT_WRITE;
 pub const MAP_SHARED: usize = general::MAP_SHARED as usize;
 pub const MAP_PRIVATE: usize = general::MAP_PRIVATE as usize;
 pub const MAP_TYPE: usize = general::MAP_TYPE as usize;
@@ -77,6 +80,7 @@ pub const O_APPEND: u32 = general::O_APPEND;
 pub const O_CLOEXEC: usize = general::O_CLOEXEC as usize;
 pub const AT_FDCWD: isize = general::AT_FDCWD as isize;
 pub const AT_EMPTY_PATH: usize = general::AT_EMPTY_PATH as usize;
+pub const TIMER_ABSTIME: usize = general::TIMER_ABSTIME as usize;
 pub const CLOCK_THREAD_CPUTIME_ID: u32 = general::CLOCK_THREAD_CPUTIME_ID;
 
 /// The arguments of `openat` and the types of files, with the widths that they have in C.

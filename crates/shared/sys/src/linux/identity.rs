@@ -1,8 +1,8 @@
 //! Tells a process from its parent and its children, also if they have the same id in different PID namespaces.
 
+use crate::linux::syscall::number::GETPPID;
 use crate::linux::{procfs, syscall};
 
-const GETPPID: usize = 110;
 /// Values of the namespace that are no inode number.
 const OF_PARENT: u32 = 0;
 const UNKNOWN: u32 = 1;

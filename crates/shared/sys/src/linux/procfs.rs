@@ -3,6 +3,7 @@
 //! Sending signal 0 does not show whether a thread has ended: a main thread that called `pthread_exit` remains as a
 //! zombie, and signals still reach it.
 
+use crate::linux::decimal;
 use crate::linux::syscall::{self, number};
 use core::ffi::CStr;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -141,18 +142,11 @@ const ALL: &[u8] = b"/proc/";
 fn state(folder: &[u8], tid: u32) -> Option<u8> {
     const DIGITS: usize = 10;
     let mut path = [0; OWN.len() + DIGITS + b"/stat\0".len()];
-    let (digits, stat) = (folder.len(), folder.len() + DIGITS);
-    path[..digits].copy_from_slice(folder);
-    path[stat..stat + 6].copy_from_slice(b"/stat\0");
-    let mut rest = tid;
-    for digit in path[digits..stat].iter_mut().rev() {
-        *digit = b'0' + (rest % 10) as u8;
-        rest /= 10;
+    let mut end = 0;
+    for part in [folder, decimal::digits(tid.into(), &mut [0; _]), b"/stat\0"] {
+        path[end..][..part.len()].copy_from_slice(part);
+        end += part.len();
     }
-    // The kernel does not accept leading zeros in the directory's name.
-    let zeros = path[digits..stat - 1].iter().take_while(|&&b| b == b'0').count();
-    path.copy_within(digits + zeros.., digits);
-    let end = stat + 6 - zeros;
     let mut buffer = [0u8; 256];
     let text = read_start(&path[..end], &mut buffer);
     // `tid (name) state …`; the name may hold brackets, the fields after it don't.

@@ -7,7 +7,7 @@ mod frame;
 pub mod inherited;
 
 use crate::abi::caller_frame::CallerRegisters;
-use crate::linux::constants::{SIG_BLOCK, SIG_UNBLOCK, SIGPIPE, SIGXFSZ, neg_errno};
+use crate::linux::constants::{PAGE, SIG_BLOCK, SIG_UNBLOCK, SIGPIPE, SIGXFSZ, neg_errno};
 use crate::linux::syscall::number::{
     RT_SIGACTION, RT_SIGPROCMASK, RT_SIGQUEUEINFO, RT_SIGTIMEDWAIT, RT_TGSIGQUEUEINFO, TIMER_CREATE, TIMER_DELETE,
     TIMER_SETTIME,
@@ -277,7 +277,7 @@ impl Context {
                 // To restart a call, the kernel moves the PC back to the instruction.
                 return Some(Interrupted { finished: false, result: 0, arguments, number: Some(rax as u64) });
             }
-            if pc.addr().is_multiple_of(4096) || pc.cast::<u8>().sub(2).cast::<[u8; 2]>().read() != SYSCALL {
+            if pc.addr().is_multiple_of(PAGE) || pc.cast::<u8>().sub(2).cast::<[u8; 2]>().read() != SYSCALL {
                 return None;
             }
         }

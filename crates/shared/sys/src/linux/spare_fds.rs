@@ -4,7 +4,7 @@
 //! table. The helper makes room in that copy, so the program loses no descriptor and its limit stays as it is.
 
 use crate::linux::constants::neg_errno::EMFILE;
-use crate::linux::syscall::number::{CLONE, EXIT, WAIT4};
+use crate::linux::syscall::number::{CLONE, EVENTFD2, EXIT, WAIT4};
 use crate::linux::syscall::{self, syscall6};
 
 /// How many files the runtime has open at once for one task, at most.
@@ -12,7 +12,6 @@ const NEEDED: usize = 2;
 
 /// Whether the calling process can open the files of one task.
 pub fn are_available() -> bool {
-    const EVENTFD2: usize = 290;
     const EFD_CLOEXEC: usize = 0o200_0000;
     // SAFETY: the call takes no pointers.
     let probes = [(); NEEDED].map(|()| unsafe { syscall6(EVENTFD2, 0, EFD_CLOEXEC, 0, 0, 0, 0) });

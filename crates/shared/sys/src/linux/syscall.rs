@@ -16,8 +16,10 @@ pub use stat::{
 
 use crate::linux::constants::neg_errno::EEXIST;
 use crate::linux::constants::{
-    self, AT_FDCWD, F_DUPFD_CLOEXEC, MADV_DONTNEED, MADV_NOHUGEPAGE, MAP_FIXED_NOREPLACE, PAGE, SIG_SETMASK,
+    self, AT_FDCWD, F_DUPFD_CLOEXEC, HUGE_PAGE, MADV_DONTNEED, MADV_NOHUGEPAGE, MAP_FIXED_NOREPLACE, PAGE, SIG_SETMASK,
+    futex,
 };
+use crate::linux::decimal;
 use core::arch::asm;
 use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
@@ -128,22 +130,20 @@ pub fn path_of(fd: u32, into: &mut [u8]) -> Option<&[u8]> {
     whole.then(|| &into[..length as usize])
 }
 
-/// Reopens the file of `fd` for reading, with a file position of its own.
-pub fn open_again(fd: u32) -> Option<u32> {
-    u32::try_from(open(&link_of(fd), O_RDONLY)).ok()
+/// The machine's use of memory and swap space.
+pub fn sysinfo() -> Option<linux_raw_sys::system::sysinfo> {
+    // SAFETY: the structure consists of integers, and is the one that the kernel writes.
+    unsafe {
+        let mut info: linux_raw_sys::system::sysinfo = core::mem::zeroed();
+        (syscall6(number::SYSINFO, (&raw mut info).expose_provenance(), 0, 0, 0, 0, 0) == 0).then_some(info)
+    }
 }
 
 /// The NUL-terminated path `/proc/self/fd/<fd>`.
 fn link_of(fd: u32) -> [u8; 25] {
     let mut link = *b"/proc/self/fd/\0\0\0\0\0\0\0\0\0\0\0";
-    let mut digits = [0u8; 10];
-    let (mut at, mut left) = (digits.len(), fd);
-    while left > 0 || at == digits.len() {
-        at -= 1;
-        digits[at] = b'0' + (left % 10) as u8;
-        left /= 10;
-    }
-    let text = &digits[at..];
+    let mut buffer = [0; _];
+    let text = decimal::digits(fd.into(), &mut buffer);
     link[14..14 + text.len()].copy_from_slice(text);
     link
 }
@@ -205,7 +205,6 @@ pub fn mmap(len: usize, flags: u32, fd: i32, offset: u64) -> isize {
 
 /// Like [`mmap`], with this protection.
 pub fn mmap_with(protection: usize, len: usize, flags: u32, fd: i32, offset: u64) -> isize {
-    const HUGE_PAGE: usize = 2 << 20;
     loop {
         let at = NEXT.fetch_add(len.next_multiple_of(PAGE) + PAGE, Ordering::Relaxed);
         let flags = flags as usize | MAP_FIXED_NOREPLACE;
@@ -286,9 +285,6 @@ struct Timespec {
     nanoseconds: i64,
 }
 
-const FUTEX_WAIT: usize = 0;
-const FUTEX_WAKE: usize = 1;
-
 /// Sleeps while `word` holds `expected`, at most `milliseconds` if given. Works across processes.
 /// Returns 0, `-EAGAIN`, `-EINTR` or `ETIMEDOUT`.
 pub fn futex_wait(word: &AtomicU32, expected: u32, milliseconds: Option<u32>) -> isize {
@@ -296,13 +292,13 @@ pub fn futex_wait(word: &AtomicU32, expected: u32, milliseconds: Option<u32>) ->
         milliseconds.map(|ms| Timespec { seconds: (ms / 1000) as i64, nanoseconds: (ms % 1000) as i64 * 1_000_000 });
     let limit = limit.as_ref().map_or(0, |t| core::ptr::from_ref(t) as usize);
     // SAFETY: the word and the time limit outlive the call.
-    unsafe { syscall6(number::FUTEX, word.as_ptr() as usize, FUTEX_WAIT, expected as usize, limit, 0, 0) }
+    unsafe { syscall6(number::FUTEX, word.as_ptr() as usize, futex::WAIT, expected as usize, limit, 0, 0) }
 }
 
 /// Wakes up to `count` sleepers of `word`.
 pub fn futex_wake(word: &AtomicU32, count: u32) {
     // SAFETY: the kernel only uses the address as a key.
-    unsafe { syscall3(number::FUTEX, word.as_ptr() as usize, FUTEX_WAKE, count as usize) };
+    unsafe { syscall3(number::FUTEX, word.as_ptr() as usize, futex::WAKE, count as usize) };
 }
 
 const MEMBARRIER_GLOBAL_EXPEDITED: usize = 2;

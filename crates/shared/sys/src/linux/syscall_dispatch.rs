@@ -8,9 +8,8 @@
 //! Dispatch is per thread and ends with `execve`. New threads and fork children start without it.
 
 use crate::abi::xmm_save::{restore_xmm, save_xmm};
-use crate::linux::constants::SIGSYS;
 use crate::linux::constants::neg_errno::EINTR;
-use crate::linux::constants::{self, PR_SET_SYSCALL_USER_DISPATCH, SA_NODEFER};
+use crate::linux::constants::{self, PR_SET_SYSCALL_USER_DISPATCH, SA_NODEFER, SIGSYS};
 use crate::linux::signal::{Context, Info, own_code};
 use crate::linux::syscall::number::{PRCTL, RT_SIGACTION};
 use crate::linux::syscall::syscall6;

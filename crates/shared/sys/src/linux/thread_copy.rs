@@ -8,12 +8,10 @@ use super::syscall::number::{
     ARCH_PRCTL, CLONE, GET_ROBUST_LIST, PRCTL, SET_ROBUST_LIST, SET_TID_ADDRESS, SIGALTSTACK,
 };
 use super::syscall::syscall6;
+use crate::linux::constants::{ARCH_GET_GS, ARCH_SET_FS, PR_GET_TID_ADDRESS};
 use core::arch::naked_asm;
 
-const ARCH_SET_FS: usize = 0x1002;
-const ARCH_GET_GS: usize = 0x1004;
 const PR_GET_NAME: usize = 16;
-const PR_GET_TID_ADDRESS: usize = 40;
 /// `CLONE_FS`, `CLONE_FILES`, `CLONE_SIGHAND`, `CLONE_SYSVSEM` and `CLONE_SETTLS`.
 const AS_IN_PTHREADS: usize = 0x200 | 0x400 | 0x800 | 0x4_0000 | 0x8_0000;
 const ROBUST_HEAD_BYTES: usize = 24;

@@ -11,6 +11,7 @@ use relive_rt::state::thread;
 use relive_rt::{Mode, mode};
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::constants::errno::EINTR;
+use relive_sys::linux::constants::open::S_IFMT;
 use relive_sys::linux::syscall;
 
 /// `MSG_DONTWAIT`
@@ -71,10 +72,9 @@ pub(super) unsafe fn ends_call(frame: *mut Frame, how: OnSignal) -> bool {
 
 /// Whether a read from the descriptor would block right now.
 fn would_block(descriptor: u32) -> bool {
-    const TYPE: u32 = 0o170_000;
     const PIPE: u32 = 0o010_000;
     const DEVICE: u32 = 0o020_000;
     const SOCKET: u32 = 0o140_000;
-    let waits = syscall::file_mode(descriptor).is_some_and(|mode| matches!(mode & TYPE, PIPE | DEVICE | SOCKET));
+    let waits = syscall::file_mode(descriptor).is_some_and(|mode| matches!(mode & S_IFMT, PIPE | DEVICE | SOCKET));
     waits && syscall::is_blocking(descriptor) && !syscall::is_readable(descriptor)
 }

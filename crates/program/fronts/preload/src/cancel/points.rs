@@ -5,9 +5,10 @@
 //! synchronisation. The table here names the system call that each function wraps, and adds only what libc decides.
 //! Everything else comes from that call's row in `crates/shared/syscall-table`.
 
-use super::eintr;
 use super::eintr::OnSignal::{self, Fails, FailsIfBlocking, FailsWithout, Never, ReturnsRemaining, ReturnsWithout};
-use super::{cancel_self, enter, interruption, leave, mask_restored, note_interruption, unwound, wait_for_signal};
+use super::{
+    cancel_self, eintr, enter, interruption, leave, mask_restored, note_interruption, unwound, wait_for_signal,
+};
 use crate::real::{self, Real, look_up_early};
 use core::ffi::{CStr, c_int};
 use relive_rt::environment::dispatch::wrapped::Wrapped;
@@ -18,10 +19,9 @@ use relive_rt::gate::kernel_clock;
 use relive_rt::gate::steering::steering;
 use relive_rt::state::{opaque, replay_options};
 use relive_rt::{Mode, mode};
-use relive_sys::detour;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::constants::open::AT_FDCWD;
-use relive_sys::trampoline;
+use relive_sys::{detour, trampoline};
 
 /// Slots of [`Frame::scratch`]: the flag bits defined below, and the call's I/O synchronisation.
 const ENDS: usize = 0;

@@ -13,10 +13,10 @@ use crate::{real, sharing};
 use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use relive_rt::state::control;
 use relive_rt::state::object_clock::{self, ObjectClock};
+use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::maps;
 
 const LOCATION_WORD: usize = 56;
-const PAGE_BYTES: usize = 4096;
 
 /// The addresses of objects that were found to be private, by page number.
 static PRIVATE_OBJECTS: [AtomicUsize; 256] = [const { AtomicUsize::new(0) }; 256];
@@ -72,7 +72,7 @@ unsafe fn session_key(address: usize) -> Option<u64> {
 /// # Safety
 /// There must be an object at `address`.
 unsafe fn fresh_identity(address: usize) -> Option<u64> {
-    let page_of_word = |address: usize| (address + LOCATION_WORD) / PAGE_BYTES;
+    let page_of_word = |address: usize| (address + LOCATION_WORD) / PAGE;
     let slot = &PRIVATE_OBJECTS[page_of_word(address) % PRIVATE_OBJECTS.len()];
     let neighbour = slot.load(Ordering::Relaxed);
     if page_of_word(neighbour) == page_of_word(address)

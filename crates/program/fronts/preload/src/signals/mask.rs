@@ -6,8 +6,7 @@
 use crate::real::{self, Object};
 use core::ffi::c_int;
 use relive_order::Kind;
-use relive_rt::gate::imposed;
-use relive_rt::gate::{record, replay, signals};
+use relive_rt::gate::{imposed, record, replay, signals};
 use relive_rt::state::thread;
 use relive_rt::{Mode, mode};
 use relive_sys::front;

@@ -14,12 +14,10 @@ use super::stream::{self, File};
 use crate::libc_state::multithreaded_mode;
 use relive_order::Kind;
 use relive_rt::environment::memory::malloc::{self, Arenas};
-use relive_rt::gate::imposed;
-use relive_rt::gate::{record, replay};
-use relive_rt::scheduler;
+use relive_rt::gate::{imposed, record, replay};
 use relive_rt::state::object_clock::{Internal, internal};
 use relive_rt::state::thread;
-use relive_rt::{Mode, mode};
+use relive_rt::{Mode, mode, scheduler};
 
 const LINKED: u32 = 0x80;
 const NO_WRITES: u32 = 0x8;

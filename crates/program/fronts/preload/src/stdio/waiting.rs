@@ -11,6 +11,7 @@ use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_rt::Mode;
 use relive_rt::environment::dispatch;
 use relive_rt::environment::ordering::io;
+use relive_sys::linux::constants::open::{S_IFMT, S_IFREG};
 use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::FSTAT;
 
@@ -55,11 +56,9 @@ fn descriptor(stream: File) -> Option<u32> {
 
 /// Whether I/O on a file with this `st_mode` can block.
 fn waits(mode: u32) -> bool {
-    const TYPE: u32 = 0o170_000;
     const DIRECTORY: u32 = 0o040_000;
     const BLOCKS: u32 = 0o060_000;
-    const REGULAR: u32 = 0o100_000;
-    !matches!(mode & TYPE, DIRECTORY | BLOCKS | REGULAR)
+    !matches!(mode & S_IFMT, DIRECTORY | BLOCKS | S_IFREG)
 }
 
 #[cold]

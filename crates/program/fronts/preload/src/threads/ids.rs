@@ -10,6 +10,7 @@ use relive_order::Kind;
 use relive_rt::Mode;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::{control, thread};
+use relive_sys::linux::constants::errno::ESRCH;
 use relive_sys::{detour, front};
 
 mod real {
@@ -24,7 +25,6 @@ mod real {
 /// The kernel's id of a thread's CPU clock is the complement of the thread id, followed by these three bits.
 const THREAD_CLOCK: c_int = 6;
 const CLOCK_KIND_BITS: u32 = 3;
-const ESRCH: c_int = 3;
 
 detour!(
     /// `pthread_getcpuclockid`

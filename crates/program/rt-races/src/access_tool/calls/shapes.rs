@@ -3,8 +3,7 @@
 //! Memory is read byte by byte through a trait, so all of this can be tested without a process. Another thread may have
 //! changed a string since the function read it. In that case the two race, and the string's current length is used.
 
-use super::formats;
-use super::numbers;
+use super::{formats, numbers};
 use core::ops::Range;
 use relive_accesses::{Kind, TrackedCall};
 use relive_sys::image::real_symbol::environ_address;

@@ -17,9 +17,9 @@ use relive_patch::nondet::{self, is_wrapped, tsc_trap, wrap_action};
 use relive_patch::syscalls::program_call::program_syscall;
 use relive_sys::linux::constants::neg_errno::EFAULT;
 use relive_sys::linux::constants::{
-    SA_ONSTACK, SA_RESETHAND, SA_RESTART, SA_RESTORER, SIG_DFL, SIG_IGN, SIGBUS, SIGFPE,
+    SA_ONSTACK, SA_RESETHAND, SA_RESTART, SA_RESTORER, SIG_DFL, SIG_IGN, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGSYS,
+    SIGTRAP,
 };
-use relive_sys::linux::constants::{SIGILL, SIGSEGV, SIGSYS, SIGTRAP};
 use relive_sys::linux::signal::{self, Context, Info, bit, restore_default_action};
 use relive_sys::linux::syscall::number::RT_SIGACTION;
 use relive_sys::linux::{syscall, syscall_dispatch};

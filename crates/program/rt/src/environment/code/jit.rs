@@ -10,12 +10,12 @@
 //! executable but not writable is scanned for bytes that might be `rdtsc`, and most programs have none.
 
 use super::{faults, nondet_insns};
-use crate::state::checked_memory;
-use crate::state::thread;
+use crate::state::{checked_memory, thread};
 use core::ops::Range;
 use relive_patch::nondet::tsc_trap;
-use relive_sys::linux::constants::SIGSEGV;
-use relive_sys::linux::constants::{self, PR_GET_TSC, PR_SET_TSC, PROT_EXEC, PROT_READ, PROT_WRITE, SIG_UNBLOCK};
+use relive_sys::linux::constants::{
+    self, PR_GET_TSC, PR_SET_TSC, PROT_EXEC, PROT_READ, PROT_WRITE, SIG_UNBLOCK, SIGSEGV,
+};
 use relive_sys::linux::syscall::number::{PRCTL, RT_SIGPROCMASK};
 use relive_sys::linux::syscall::syscall6;
 

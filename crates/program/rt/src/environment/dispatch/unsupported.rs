@@ -13,7 +13,7 @@ use relive_patch::syscalls::program_call;
 use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::int80;
 use relive_sys::linux::signal::Context;
-use relive_sys::linux::syscall::number::IOCTL;
+use relive_sys::linux::syscall::number::{IOCTL, MSYNC};
 use relive_sys::linux::syscall::syscall6;
 use relive_syscall_table::{Encoded, Unknown};
 use relive_trace::layout::stop;
@@ -23,7 +23,6 @@ use relive_trace::layout::stop;
 const NUMBER_MAX: usize = 0x7fff;
 /// This many bytes after an ioctl's structure are checked for changes: some requests fill an array there.
 const GUARD_BYTES: usize = 32;
-const MSYNC: usize = 26;
 
 /// Records or replays an unknown call, or stops the recording if its outputs cannot be determined.
 ///

@@ -13,13 +13,12 @@ use relive_patch::handover::Handover;
 use relive_sys::image::address_map::{AREA, Break, LOW, WIDE};
 use relive_sys::linux::constants::neg_errno::{EAGAIN, EEXIST, ENOMEM};
 use relive_sys::linux::constants::{
-    MAP_ANONYMOUS, MAP_FIXED, MAP_FIXED_NOREPLACE, MAP_TYPE, MREMAP_DONTUNMAP, MREMAP_FIXED, MREMAP_MAYMOVE, PAGE,
-    SHM_REMAP,
+    HUGE_PAGE, MAP_ANONYMOUS, MAP_FIXED, MAP_FIXED_NOREPLACE, MAP_TYPE, MREMAP_DONTUNMAP, MREMAP_FIXED, MREMAP_MAYMOVE,
+    PAGE, SHM_REMAP,
 };
 use relive_sys::linux::syscall::number::{BRK, MMAP, MREMAP, MUNMAP, SHMAT, SHMDT};
 use relive_sys::linux::syscall::{self, syscall6};
 
-const HUGE_PAGE: usize = 2 << 20;
 const MAP_32BIT: usize = 0x40;
 const MAP_HUGETLB: usize = 0x4_0000;
 /// The capacity of the free list. When it is full, the smallest range is forgotten.

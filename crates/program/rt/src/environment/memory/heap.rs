@@ -11,12 +11,11 @@ use crate::state::object_clock::Internal;
 use crate::state::{arena, opaque, thread};
 use relive_heap::{Block, Central, InvalidPointer, PageSource, RANGE, Shared};
 use relive_sys::abi::tls;
-use relive_sys::linux::constants::{MADV_DONTNEED, MADV_NOHUGEPAGE};
+use relive_sys::linux::constants::{MADV_DONTNEED, MADV_NOHUGEPAGE, READ_WRITE};
 use relive_sys::linux::syscall::number::{MADVISE, MMAP, MREMAP};
 use relive_sys::linux::syscall::syscall6;
 use relive_sys::sync::lock::Lock;
 
-const READ_WRITE: usize = 3;
 /// `MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED_NOREPLACE`
 const FRESH: usize = 2 | 0x20 | 0x4000 | 0x10_0000;
 /// `MREMAP_MAYMOVE | MREMAP_FIXED | MREMAP_DONTUNMAP`

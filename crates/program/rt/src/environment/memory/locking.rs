@@ -11,13 +11,9 @@ use relive_sys::image::address_map::{OWN, SCRATCH, STACK_END};
 use relive_sys::linux::constants::neg_errno::ENOMEM;
 use relive_sys::linux::constants::{MAP_ANONYMOUS, MAP_PRIVATE};
 use relive_sys::linux::maps;
-use relive_sys::linux::syscall::number::{MMAP, PRLIMIT64};
+use relive_sys::linux::syscall::number::{MLOCK, MLOCK2, MLOCKALL, MMAP, MUNLOCKALL, PRLIMIT64};
 use relive_sys::linux::syscall::{self, syscall6};
 
-const MLOCK: usize = 149;
-const MLOCKALL: usize = 151;
-const MUNLOCKALL: usize = 152;
-const MLOCK2: usize = 325;
 const MCL_CURRENT: usize = 1;
 const MCL_FUTURE: usize = 2;
 const MCL_ONFAULT: usize = 4;

@@ -19,9 +19,9 @@ use crate::state::{control, log};
 use relive_order::Kind;
 use relive_sys::linux::constants::neg_errno::EFAULT;
 use relive_sys::linux::constants::{
-    MAP_ANONYMOUS, MAP_FIXED, MAP_PRIVATE, MAP_SHARED, MAP_TYPE, PAGE, PATH_MAX, PROT_READ, PROT_WRITE,
+    MAP_ANONYMOUS, MAP_FIXED, MAP_PRIVATE, MAP_SHARED, MAP_TYPE, MREMAP_FIXED, MREMAP_MAYMOVE, PAGE, PATH_MAX,
+    PROT_READ, PROT_WRITE,
 };
-use relive_sys::linux::constants::{MREMAP_FIXED, MREMAP_MAYMOVE};
 use relive_sys::linux::syscall::number::{BRK, MMAP, MPROTECT, MREMAP};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::opened::NAMED;

@@ -11,10 +11,9 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use relive_sys::image::address_map::STACK_END;
 use relive_sys::linux::constants::MAP_TYPE;
-use relive_sys::linux::syscall::number::{MADVISE, MMAP, MREMAP, MUNMAP, PKEY_MPROTECT};
+use relive_sys::linux::syscall::number::{MADVISE, MMAP, MREMAP, MSEAL, MUNMAP, PKEY_MPROTECT};
 use relive_sys::sync::lock::Lock;
 
-pub(super) const MSEAL: usize = 462;
 /// This type of mapping is private, and implies [`WIPEONFORK`].
 const MAP_DROPPABLE: usize = 8;
 const FORK_ADVICE: [u8; 2] = [DONTFORK, WIPEONFORK];

@@ -15,6 +15,7 @@ use crate::environment::dispatch::active_thread;
 use crate::state::control::{self, Mode};
 use crate::state::thread;
 use core::sync::atomic::Ordering;
+use relive_sys::linux::constants::futex::WAKE_OP;
 use relive_sys::linux::syscall::number::FUTEX;
 
 const COMMANDS: usize = 0x7F;
@@ -75,7 +76,6 @@ pub(crate) fn ended(sync: IoSync, pc: usize) {
 
 /// Whether this is a call of a scheduled thread that libc never makes, and whose result is recorded too.
 pub(crate) fn is_rare_call(thread: &thread::Thread, number: usize, arguments: &[usize; 6]) -> bool {
-    const WAKE_OP: usize = 5;
     thread.serial.is_on()
         && (number != FUTEX || arguments[1] & COMMANDS == WAKE_OP)
         && !control::quirks().lacks_rare_futex_results

@@ -4,8 +4,7 @@
 //! the effect may have events of its own, for example when it maps memory. The program's signal handlers do not run
 //! meanwhile, since they could take the same lock.
 
-use crate::gate::imposed;
-use crate::gate::{record, replay};
+use crate::gate::{imposed, record, replay};
 use crate::lifecycle;
 use crate::state::control::{self, Mode};
 use crate::state::object_clock::{Internal, ObjectClock, SyncDirection, internal};

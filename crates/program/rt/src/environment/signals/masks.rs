@@ -6,8 +6,7 @@
 //! file applies the kernel's rules to those bits: for `rt_sigprocmask`, for handlers, and for calls that wait with a
 //! temporary mask.
 
-use super::pending;
-use super::{MASK_BYTES, after_syscall, reserved_mask};
+use super::{MASK_BYTES, after_syscall, pending, reserved_mask};
 use crate::gate::signals::deferred;
 use crate::state::control::{self, Mode, has_environment};
 use crate::state::signal_masks::{Masks, own};
@@ -15,18 +14,15 @@ pub use crate::state::signal_masks::{blocked, is_blocked};
 use crate::state::{checked_memory, thread};
 use core::sync::atomic::{AtomicU64, Ordering};
 use relive_patch::syscalls::program_call;
-use relive_sys::linux::constants;
-use relive_sys::linux::constants::neg_errno::EINTR;
-use relive_sys::linux::constants::neg_errno::{EFAULT, EINVAL};
+use relive_sys::linux::constants::neg_errno::{EFAULT, EINTR, EINVAL};
 use relive_sys::linux::signal::{self, Context, bit};
-use relive_sys::linux::syscall;
-use relive_sys::linux::syscall::number::{RT_SIGPROCMASK, RT_SIGTIMEDWAIT};
+use relive_sys::linux::syscall::number::{RT_SIGPENDING, RT_SIGPROCMASK, RT_SIGTIMEDWAIT};
+use relive_sys::linux::{constants, syscall};
 use relive_syscall_table::{Call, SignalMask};
 
 const SIG_BLOCK: u32 = constants::SIG_BLOCK as u32;
 const SIG_UNBLOCK: u32 = constants::SIG_UNBLOCK as u32;
 const SIG_SETMASK: u32 = constants::SIG_SETMASK as u32;
-const RT_SIGPENDING: usize = 127;
 
 /// The reserved bits of each action's `sa_mask`, by signal number.
 static ACTION_MASKS: [AtomicU64; 65] = [const { AtomicU64::new(0) }; 65];

@@ -31,13 +31,12 @@ mod waiting;
 
 use super::{async_replay, siginfo};
 use crate::gate::{divergence, kernel_clock, record, replay};
-use crate::scheduler;
 use crate::state::cell::OnlyCells;
 use crate::state::object_clock::{self, Internal, internal};
 use crate::state::thread::Thread;
 use crate::state::{control, slow_path};
 use crate::stream::writer;
-use crate::upcalls;
+use crate::{scheduler, upcalls};
 pub use at_return::AtReturn;
 use core::cell::Cell;
 use kernel::{Deferral, change};

@@ -7,6 +7,7 @@ use crate::state::checked_memory;
 use crate::state::thread::Thread;
 use core::sync::atomic::AtomicU32;
 use core::sync::atomic::Ordering::{Acquire, Release};
+use relive_sys::linux::constants::futex::{OWNER_DIED, WAITERS};
 use relive_sys::linux::{clock, syscall, thread_copy};
 use relive_trace::control::debugger::FIRST_FIXED_TID;
 
@@ -63,8 +64,6 @@ fn word_at<const BYTES: usize>(address: usize) -> Option<[u8; BYTES]> {
 
 /// Marks the robust mutexes that the exiting thread holds. The kernel would look for its own id of the thread.
 pub(in crate::scheduler) fn abandon_robust_mutexes(thread: &Thread) {
-    const WAITERS: u32 = 1 << 31;
-    const OWNER_DIED: u32 = 1 << 30;
     /// The kernel's limit for a list that the program has corrupted.
     const ENTRIES_MAX: usize = 2048;
     if thread.libc_tid.get() == 0 {

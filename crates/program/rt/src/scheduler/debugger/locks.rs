@@ -5,8 +5,7 @@
 use crate::state::{control, thread};
 use core::sync::atomic::Ordering::Relaxed;
 use relive_order::Kind;
-use relive_trace::control::debugger::Claim;
-use relive_trace::control::debugger::ThreadView;
+use relive_trace::control::debugger::{Claim, ThreadView};
 
 fn claim(object: usize, kind: Kind, pc: usize) -> Claim {
     let thread = thread::current();

@@ -1,7 +1,8 @@
 //! Finds what a system call acts on, so that a hunt can pair it with the calls of other processes.
 
 use crate::state::checked_memory;
-use relive_sys::linux::constants::{O_ACCMODE, O_TRUNC};
+use relive_sys::linux::constants::open::S_IFMT;
+use relive_sys::linux::constants::{O_ACCMODE, O_TRUNC, PAGE};
 use relive_sys::linux::syscall::{self, number::CLOSE};
 use relive_syscall_table::{Call, Order};
 use relive_trace::control::scheduler::program_key;
@@ -13,13 +14,11 @@ pub(super) const SIGNALS: u64 = 1;
 const SOCKETS: u64 = 2;
 /// The file type of a call that takes a path.
 pub(super) const NAME: u32 = 1;
-const TYPE: u32 = 0o170_000;
 const SOCKET: u32 = 0o140_000;
 const FOLDER: u32 = 0o040_000;
 const AT_FDCWD: u32 = (-100i32).cast_unsigned();
 const O_CREAT: usize = 0o100;
 const PATH_BYTES: usize = 512;
-const PAGE: usize = 4096;
 
 /// How a call may affect another thread, or be affected by one.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +49,7 @@ pub(super) fn effect(row: &Call, number: usize, arguments: &[usize; 6]) -> Optio
 
 fn on_descriptor(kind: Kind, number: usize, fd: u32) -> Option<Effect> {
     let file = syscall::file_stat(fd)?;
-    let file_type = file.mode & TYPE;
+    let file_type = file.mode & S_IFMT;
     let object = if file.is_regular() || file_type == FOLDER {
         // The `open` stands for these, which are most calls of a program's start.
         if kind == Kind::Acquire || number == CLOSE {

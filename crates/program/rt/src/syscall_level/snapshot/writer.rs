@@ -10,7 +10,9 @@ use crate::syscall_level::is_replay;
 use core::sync::atomic::Ordering::{Relaxed, SeqCst};
 use core::sync::atomic::{AtomicBool, AtomicU32};
 use relive_sys::linux::constants::neg_errno::EINTR;
-use relive_sys::linux::syscall::number::{CLONE, CLOSE_RANGE, EXECVE, EXECVEAT, SETPGID, WAIT4, WAITID};
+use relive_sys::linux::syscall::number::{
+    CLONE, CLOSE_RANGE, EXECVE, EXECVEAT, SETNS, SETPGID, UNSHARE, WAIT4, WAITID,
+};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::flight::Obstacle;
 
@@ -43,8 +45,6 @@ pub(crate) fn reap(waits: bool) {
 /// Called before each system call of the program that goes to the kernel.
 #[inline]
 pub(in crate::syscall_level) fn before_call(number: usize, &[first, _, third, fourth, ..]: &[usize; 6]) {
-    const UNSHARE: usize = 272;
-    const SETNS: usize = 308;
     /// `P_ALL` and `P_PGID`.
     const ANY_CHILD: [u32; 2] = [0, 2];
     let would_notice = match number {

@@ -4,7 +4,7 @@ use crate::state::allocator;
 use core::ptr::NonNull;
 use relive_dbi::{Memory, data_bytes};
 use relive_sys::image::address_map::OWN;
-use relive_sys::linux::constants::{MADV_HUGEPAGE, MAP_FIXED_NOREPLACE};
+use relive_sys::linux::constants::{HUGE_PAGE, MADV_HUGEPAGE, MAP_FIXED_NOREPLACE, READ_WRITE};
 use relive_sys::linux::syscall::number::{MADVISE, MMAP, MPROTECT};
 use relive_sys::linux::syscall::{self, CODE_CACHE, MAP_PRIVATE_ANONYMOUS, syscall6};
 
@@ -14,8 +14,6 @@ const CODE_BYTES: usize = CODE_CACHE.end - CODE_CACHE.start;
 const SMALL_PAGES_BYTES: usize = 1 << 20;
 /// Room for the tables that the decoder allocates.
 const DECODER_BYTES: usize = 1 << 20;
-const HUGE_PAGE: usize = 2 << 20;
-const READ_WRITE: usize = 3;
 const READ_WRITE_EXECUTE: usize = 7;
 
 /// Maps zeroed private memory.

@@ -7,7 +7,7 @@ use relive_dbi::Protector;
 use relive_patch::nondet::tsc_trap;
 use relive_sys::image::address_map::STACK_END;
 use relive_sys::linux::constants::futex::WAKE_OP;
-use relive_sys::linux::syscall::number::{FUTEX, PROCESS_VM_WRITEV};
+use relive_sys::linux::syscall::number::{FUTEX, KEYCTL, PROCESS_VM_WRITEV, SCHED_GETAFFINITY};
 use relive_syscall_table::{Bytes, Output, Resolved};
 
 /// A bound on an output whose size is not among the arguments.
@@ -15,8 +15,6 @@ const OUTPUT_BYTES_MAX: usize = 64 << 10;
 /// The kernel's limit on the number of buffers, and of messages.
 const IOV_MAX: usize = 1024;
 const MMSGHDR_BYTES: usize = 64;
-const SCHED_GETAFFINITY: usize = 204;
-const KEYCTL: usize = 250;
 
 /// The protector of a process at the serial level.
 pub(super) struct Serial;

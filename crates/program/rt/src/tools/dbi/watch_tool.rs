@@ -14,6 +14,7 @@ use relive_dbi::{
 };
 use relive_sys::linux::signal::is_own_code;
 use relive_trace::control::debugger::{WATCHES_MAX, Watch, Watches};
+use relive_trace::fnv;
 
 /// The tool's word in the spill area for the address of the access. [`SHAPE`] has its size with the bits below.
 const ADDRESS: usize = 0;
@@ -162,13 +163,12 @@ impl Tool for WatchTool {
 }
 
 fn hash(watch: Watch) -> u64 {
-    const FNV_PRIME: u64 = 0x0100_0000_01B3;
     let mut buffer = [0; 4096];
     let end = watch.address + u64::from(watch.bytes);
-    (watch.address..end).step_by(buffer.len()).fold(FNV_PRIME, |hash, at| {
+    (watch.address..end).step_by(buffer.len()).fold(fnv::hash(&[]), |hash, at| {
         let wanted = ((end - at) as usize).min(buffer.len());
         let count = read_own_memory(at, &mut buffer[..wanted]);
-        buffer[..count].iter().fold(hash, |hash, &byte| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME))
+        fnv::extend(hash, &buffer[..count])
     })
 }
 

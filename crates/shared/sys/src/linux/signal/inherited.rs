@@ -4,8 +4,7 @@
 //! still sees it.
 
 use super::{bit, numbers, take_pending, unblock};
-use crate::linux::constants::{SIG_DFL, SIG_IGN};
-use crate::linux::constants::{SIGILL, SIGSYS, SIGTRAP};
+use crate::linux::constants::{SIG_DFL, SIG_IGN, SIGILL, SIGSYS, SIGTRAP};
 use crate::linux::syscall::number::RT_SIGACTION;
 use crate::linux::syscall::syscall6;
 

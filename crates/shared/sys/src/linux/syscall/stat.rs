@@ -1,6 +1,7 @@
 //! The status of open files (`fstat`, `statx`, `poll`), and hash keys that identify a file's current content.
 
 use super::{number, syscall3, syscall6};
+use crate::linux::constants::open::{S_IFMT, S_IFREG};
 use crate::linux::constants::{AT_EMPTY_PATH, F_GETFL};
 
 /// The fields of `struct stat` that the runtime uses.
@@ -136,25 +137,23 @@ impl Stat {
 
     /// Whether the file is a regular file.
     pub fn is_regular(&self) -> bool {
-        const REGULAR: u32 = 0o100_000;
-        self.mode & TYPE == REGULAR
+        self.mode & S_IFMT == S_IFREG
     }
 
     /// Whether the file is a pipe or a FIFO.
     pub fn is_pipe(&self) -> bool {
         const FIFO: u32 = 0o010_000;
-        self.mode & TYPE == FIFO
+        self.mode & S_IFMT == FIFO
     }
 
     /// Whether the file is `/dev/zero`, whose mappings are anonymous memory.
     pub fn is_dev_zero(&self) -> bool {
         const CHARACTERS: u32 = 0o020_000;
         const ZERO: u64 = 0x105;
-        self.mode & TYPE == CHARACTERS && self.device == ZERO
+        self.mode & S_IFMT == CHARACTERS && self.device == ZERO
     }
 }
 
-const TYPE: u32 = 0o170_000;
 const PRIME: u64 = 0x9E37_79B9_7F4A_7C15;
 
 fn mixed(name: u64, part: u64) -> u64 {

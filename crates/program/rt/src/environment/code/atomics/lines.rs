@@ -14,6 +14,7 @@ use crate::state::shared_mappings;
 use core::sync::atomic::Ordering::{Relaxed, SeqCst};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use relive_patch::atomics::AtomicInsnLock;
+use relive_sys::linux::constants::PAGE;
 
 /// Each aligned range of this size, a cache line, is one object. An access that crosses into the next line is ordered
 /// by the first line only. Few accesses do, and the hardware transfers a line as a whole anyway.
@@ -87,8 +88,7 @@ const fn slot_of(number: u64, count: usize) -> usize {
 /// The index in the table for a private `address`. The lines of one page stay together, so few pages of the table are used.
 #[inline(always)]
 pub(super) fn index_of(address: usize) -> usize {
-    const PAGE_BYTES: usize = 4096;
-    (slot_of((address / PAGE_BYTES) as u64, LINES) + address % PAGE_BYTES / LINE_BYTES) % LINES
+    (slot_of((address / PAGE) as u64, LINES) + address % PAGE / LINE_BYTES) % LINES
 }
 
 /// The line with this index, and its lock.

@@ -12,7 +12,7 @@ use crate::state::opaque;
 use crate::state::thread::{self, Thread};
 use crate::stream::writer;
 use core::sync::atomic::{AtomicBool, Ordering};
-use relive_sys::linux::constants::{MFD_CLOEXEC, PAGE};
+use relive_sys::linux::constants::{MFD_CLOEXEC, PAGE, READ_WRITE};
 use relive_sys::linux::signal::{Context, Info, is_own_code};
 use relive_sys::linux::syscall::number::{MEMFD_CREATE, MMAP, MREMAP};
 use relive_sys::linux::syscall::{self, syscall6};
@@ -58,7 +58,6 @@ pub(crate) fn prepare(thread: &Thread, page: usize) {
 
 /// Puts an empty file at `page`, and returns where the page's mapping went.
 fn replace(page: usize) -> Option<usize> {
-    const READ_WRITE: usize = 3;
     const MAP_PRIVATE_FIXED: usize = 0x12;
     let moved_to = usize::try_from(syscall::mmap(PAGE, syscall::MAP_PRIVATE_ANONYMOUS, -1, 0)).ok()?;
     // SAFETY: the kernel reads the name. The program could not access the page at this point of the recording, and the

@@ -6,7 +6,7 @@ use core::ops::Range;
 use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::constants::neg_errno::EFAULT;
 use relive_sys::linux::maps::described::Described;
-use relive_sys::linux::syscall::number::RT_SIGPROCMASK;
+use relive_sys::linux::syscall::number::{MINCORE, RT_SIGPROCMASK};
 use relive_sys::linux::syscall::{self, syscall6};
 
 const PAGES_AT_ONCE: usize = 4096;
@@ -60,7 +60,6 @@ pub(super) fn save_used(file: &mut SnapshotFile, found: &Described, end: usize) 
 
 /// Clears the bytes of `is_used` whose pages, counted from `start`, need not be stored.
 fn find_used(start: usize, is_shared: bool, is_used: &mut [u8]) {
-    const MINCORE: usize = 27;
     // SAFETY: the buffer has a byte for each page. After a failure all pages count as used.
     unsafe { syscall6(MINCORE, start, is_used.len() * PAGE, is_used.as_mut_ptr().expose_provenance(), 0, 0, 0) };
     // The kernel may swap out a page at any time, so this question must come second.
@@ -100,11 +99,5 @@ fn has_data(page: usize) -> bool {
 }
 
 fn is_swap_in_use() -> bool {
-    const SYSINFO: usize = 99;
-    /// The indices of `totalswap` and `freeswap`.
-    const SWAP: [usize; 2] = [8, 9];
-    let mut words = [0u64; 16];
-    // SAFETY: the buffer is larger than `struct sysinfo`.
-    let result = unsafe { syscall6(SYSINFO, words.as_mut_ptr().expose_provenance(), 0, 0, 0, 0, 0) };
-    result != 0 || words[SWAP[0]] != words[SWAP[1]]
+    syscall::sysinfo().is_none_or(|info| info.totalswap != info.freeswap)
 }

@@ -1,7 +1,7 @@
 //! Replaces what the starter has mapped by the address space of a snapshot.
 
 use super::super::replay::{MAP_NORESERVE, open_binary};
-use super::super::sources::{self, MSEAL, Source};
+use super::super::sources::{self, Source};
 use super::super::{main_stack, map_at, saved_data, shared_files, space};
 use super::{mappings, with_protection};
 use crate::environment::process::single_replay;
@@ -15,7 +15,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use relive_patch::syscalls::program_call;
 use relive_sys::image::address_map::Break;
 use relive_sys::linux::constants::{MAP_ANONYMOUS, MAP_FIXED_NOREPLACE, MAP_PRIVATE, MAP_SHARED, PROT_WRITE};
-use relive_sys::linux::syscall::number::{MADVISE, MPROTECT, PKEY_MPROTECT};
+use relive_sys::linux::syscall::number::{MADVISE, MPROTECT, MSEAL, PKEY_MPROTECT};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::saved_process::{Backing, Item, Items, Mapping, Process, Span};
 

@@ -20,6 +20,7 @@ use relive_patch::analysis::decode::Instruction;
 use relive_patch::breakpoint::site::{self, BYTES, COPY_BYTES, INSTRUCTIONS, ThreadTest};
 use relive_patch::breakpoint::{JUMP_BYTES, MAX_STUBS};
 use relive_sys::linux::constants;
+use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::signal::is_blocked;
 
 /// The maximum length of one patch as it is passed to the launcher.
@@ -154,7 +155,7 @@ impl ConcurrentSites {
         let mut readable = BYTES;
         while readable > 0 && !read_memory(from, &mut bytes[..readable]) {
             // This may be the last mapped page, so retry up to its end.
-            readable = if readable == BYTES { (4096 - from % 4096).min(BYTES - 1) } else { 0 };
+            readable = if readable == BYTES { (PAGE - from % PAGE).min(BYTES - 1) } else { 0 };
         }
         for site in self.sites.iter().filter(|site| site.entry != 0) {
             for (index, pc) in site.code().enumerate() {

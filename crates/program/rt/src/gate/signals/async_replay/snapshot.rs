@@ -13,8 +13,7 @@ use relive_sys::abi::tls::thread_pointer;
 use relive_sys::image::address_map::{OWN, SCRATCH, STACK_END, VDSO};
 use relive_sys::linux::signal::Context;
 use relive_sys::linux::syscall;
-use relive_sys::linux::syscall::number::RT_SIGPROCMASK;
-use relive_sys::linux::syscall::number::RT_SIGRETURN;
+use relive_sys::linux::syscall::number::{RT_SIGPROCMASK, RT_SIGRETURN};
 use relive_trace::snapshot::{MAGIC, RBP, REGISTERS, RIP, RSP, VECTORS, VECTORS_AT, WINDOWS_AT, WORDS_MAX};
 
 const WORD: u64 = 8;

@@ -12,8 +12,8 @@ use relive_sys::linux::clock::thread_cpu_ns;
 use relive_sys::linux::constants::SI_TIMER;
 use relive_sys::linux::signal::{self, Info, Timer};
 use relive_sys::linux::syscall;
+use relive_sys::linux::syscall::number::RT_SIGPENDING;
 
-const RT_SIGPENDING: usize = 127;
 /// The `si_code` of a marker. The kernel accepts any negative code.
 const SI_MARKER: i32 = -0x524D;
 
