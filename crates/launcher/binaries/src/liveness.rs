@@ -9,7 +9,10 @@
 //! - relocated code for the instructions that the breakpoint's jump overwrites (`relocated`), provided that no branch leads
 //!   into them (`branch_targets`).
 //!
-//! The launcher does this work because it needs a heap and the unwinder of `relive_race_reports`.
+//! The launcher does this work because it needs a heap and the unwinder of `relive_debuginfo`.
+//!
+//! Frozen: kept because a trace of parallel threads has only a snapshot for a signal's position. The serial levels count
+//! ticks instead. It gets fixes only.
 
 mod branch_targets;
 mod memory;

@@ -1,7 +1,7 @@
 //! The plain memory accesses that a recording at `--level atomics` orders in addition to atomic instructions.
 //!
 //! There are two sources. `--learn` finds accesses that race. They are saved for each executable or library and apply
-//! to every program that loads it (`lists`), and they are matched again in later builds (`builds`). Debug information
+//! to every program that loads it, and they are matched again in later builds (`learnt`). Debug information
 //! declares other accesses atomic, so those need no learning and are not saved in the lists (`declared`). A trace's
 //! manifest stores the accesses that its recording ordered.
 
@@ -10,13 +10,13 @@ use relive_trace::manifest::Accesses;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-mod builds;
+mod cache;
 pub mod declared;
-mod lists;
+mod learnt;
 pub mod openmp;
 
 pub use declared::Declared;
-pub use lists::{AccessLists, ListError, LoadedAccesses};
+pub use learnt::{AccessLists, ListError, LoadedAccesses};
 
 /// A set of instructions whose accesses are to be ordered. Each is a pair of its file's
 /// [`key`](relive_trace::accesses::key) and its offset in that file.

@@ -20,7 +20,7 @@ pub fn is_locked(instruction: &Instruction) -> bool {
 }
 
 /// Whether the code of the file at `path` has such an instruction.
-pub fn has_locked_instruction(path: &Path) -> bool {
+pub(crate) fn has_locked_instruction(path: &Path) -> bool {
     let found = elf::with_elf(path, |file| {
         let code = file.section_by_name(".text").and_then(|section| section.data().ok()).unwrap_or_default();
         Decoder::new(64, code, DecoderOptions::NONE).iter().any(|instruction| is_locked(&instruction))

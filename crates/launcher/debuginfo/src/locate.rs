@@ -24,6 +24,7 @@ pub use one_file::FileUnwinder;
 use std::ops::Range;
 use std::path::PathBuf;
 use tables::Tables;
+pub use tables::listed_functions;
 
 /// The whole modules to which these mappings belong, each once. `relocated` lists the files that have moved, as
 /// (recorded path, current path).

@@ -1,7 +1,7 @@
 //! Symbolization: maps addresses to functions, inlined frames, source lines and variables.
 //!
-//! This module knows nothing about races. It reads a module's debug information at the first lookup in that module. A
-//! *file address* is an address as the ELF file states it, without the load bias.
+//! A module's debug information is read at the first lookup in that module. A *file address* is an address
+//! as the ELF file states it, without the load bias.
 
 mod atomics;
 mod debug_info;
@@ -20,8 +20,10 @@ mod units;
 mod variables;
 
 use crate::stacks::{RawModule, RawStack};
+pub use addr2line::Location;
 pub use atomics::{AtomicRange, is_atomic_operation};
 pub use debug_info::{AtomicName, DebugInfo, LineRow, LineTable};
+pub use elf::{ElfBytes, hex};
 use elf::{Image, ImageError, Symbol};
 pub use flags::shared_flag;
 use frame::Declarations;
@@ -34,8 +36,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use typing::Units;
 pub(crate) use units::CompiledFile;
-pub use units::Language;
-pub use units::SourceUnit;
+pub use units::{Language, SourceUnit};
 use variables::{StorageClass, Variable};
 
 /// The folder in which distributions install separate debug information.
@@ -115,7 +116,7 @@ pub struct Symbols {
     modules: Vec<Module>,
     roots: Vec<PathBuf>,
     relocated: Vec<(PathBuf, PathBuf)>,
-    /// Cached frames, by address and whether it is a return address. Races share most of their frames.
+    /// Cached frames, by address and whether it is a return address. Stacks share most of their frames.
     known: RefCell<BTreeMap<(u64, bool), Vec<Frame>>>,
 }
 
@@ -174,6 +175,7 @@ impl Symbols {
         Self::with_cache(modules, roots, relocated, &DebugCache::default())
     }
 
+    /// Like [`Symbols::new`], but shares the parsed files through `cache`.
     pub fn with_cache(
         modules: &[RawModule],
         roots: &[PathBuf],
@@ -248,7 +250,7 @@ impl Symbols {
     }
 
     /// The rows of the line table for the code in `range`, with their positions; `None` if its module has no such table.
-    pub fn rows(&self, range: &Range<u64>) -> Option<Vec<(Range<u64>, addr2line::Location<'_>)>> {
+    pub fn rows(&self, range: &Range<u64>) -> Option<Vec<(Range<u64>, Location<'_>)>> {
         let module = self.module(range.start)?;
         let bias = module.raw.bias;
         let loader = self.image(module)?.loader.as_ref()?;
@@ -410,7 +412,8 @@ fn advise(module: &Module) -> Option<String> {
     }
 }
 
-fn demangle(name: &str) -> String {
+/// The name that a symbol of C++ or Rust has in the source. Any other symbol is unchanged.
+pub fn demangle(name: &str) -> String {
     addr2line::demangle_auto(name.into(), None).into_owned()
 }
 

@@ -2,16 +2,20 @@
 //!
 //! A file is used only if it is the compiled text (`file`). What it says is added to the [`Facts`], which the launcher
 //! keeps with the trace, and which take precedence over the files from then on. That a file is unusable is not kept.
+//!
+//! Every reader of C and C++ source builds on [`tokens`], [`directives`] and [`includes`].
 
+pub mod directives;
 mod fences;
 mod file;
 pub mod includes;
 mod operations;
-mod tokens;
+pub mod tokens;
 
 use crate::frames::{is_system, is_system_module};
 use crate::names::{CompiledFile, Frame, Language, SourceUnit, elf, source_units};
 use file::SourceFile;
+pub use file::read_source;
 use object::Object;
 pub use operations::{Moves, Operation};
 use serde::{Deserialize, Serialize};
@@ -172,6 +176,7 @@ impl Sources {
         });
     }
 
+    /// Identifies the build at `path`; `None` if that is no readable ELF file.
     pub fn binary(&self, path: &Path) -> Option<Binary> {
         let status = path.metadata().ok()?;
         let original = self.copies.get(path.file_name()?).copied();
@@ -181,6 +186,9 @@ impl Sources {
     }
 
     /// The atomic operation at a frame's position, if there is one.
+    ///
+    /// # Errors
+    /// If the facts lack the file, and it is [`Unusable`].
     pub fn operation(&self, binary: &Binary, unit: &SourceUnit, frame: &Frame) -> Result<Option<Operation>, Unusable> {
         let (Some(path), Some(line)) = (&frame.file, frame.line) else { return Ok(None) };
         self.with_operations(binary, unit, path, |all| operations::at(all, line, frame.column))
@@ -193,6 +201,9 @@ impl Sources {
     }
 
     /// Whether the code of a unit uses a fence.
+    ///
+    /// # Errors
+    /// If none is found, but one of its files is [`Unusable`].
     pub fn has_fence(&self, binary: &Binary, unit: &SourceUnit) -> Result<bool, Unusable> {
         if let Some(&known) = self.facts.borrow().binaries.get(&binary.key).and_then(|it| it.fences.get(&unit.offset)) {
             return Ok(known);
@@ -239,7 +250,7 @@ impl Sources {
     /// Reads the files of a unit and all that they include. A fence in the usable ones is enough.
     fn find_fence(&self, binary: &Binary, unit: &SourceUnit) -> Result<bool, Unusable> {
         let named = || unit.files.keys().filter(|path| is_own(path));
-        let folders = includes::folders(named().chain([&unit.folder]).map(Path::new));
+        let mut search = includes::HeaderSearch::around(named().chain([&unit.folder]).map(Path::new));
         // A header's checksum and positions are under the line table's spelling of its path.
         let spellings: HashMap<PathBuf, &String> =
             named().filter_map(|path| Some((Path::new(path).canonicalize().ok()?, path))).collect();
@@ -252,13 +263,13 @@ impl Sources {
                 continue;
             }
             let Ok(file) = self.verified(binary, unit, &path).map_err(|why| unusable = Some(why)) else { continue };
-            for name in &file.includes {
-                let spelt = |real: &PathBuf| {
-                    spellings.get(real).map_or_else(|| real.to_string_lossy().into_owned(), |&it| it.clone())
+            for include in &file.includes {
+                let spelt = |real: PathBuf| {
+                    spellings.get(&real).map_or_else(|| real.to_string_lossy().into_owned(), |&it| it.clone())
                 };
-                match includes::resolve(name, Path::new(&path), &folders) {
-                    Some(headers) => pending.extend(headers.iter().map(spelt)),
-                    None => _ = unusable.get_or_insert_with(|| Unusable::Header(name.clone())),
+                match search.find(include, Path::new(&path)) {
+                    Some(headers) => pending.extend(headers.iter().flat_map(|it| it.canonicalize()).map(spelt)),
+                    None => _ = unusable.get_or_insert_with(|| Unusable::Header(include.name.clone())),
                 }
             }
             files.push((unit.files.get(&path), file));

@@ -62,7 +62,7 @@ impl Class {
     }
 
     /// Whether the access is undecided because its code has no line information.
-    pub fn lacks_lines(&self) -> bool {
+    pub(crate) fn lacks_lines(&self) -> bool {
         matches!(self, Self::Undecided { reason: Reason::NoLines | Reason::Source(Unusable::Stripped(_)), .. })
     }
 

@@ -17,6 +17,7 @@ use crate::raw::RaceKind;
 use crate::report::Race;
 use relive_debuginfo::frames::identifying_frames;
 use relive_debuginfo::names::{Frame, base_name};
+use relive_trace::fnv::hash;
 
 /// The fingerprint as 16 hexadecimal digits.
 pub fn of(race: &Race) -> String {
@@ -47,11 +48,6 @@ fn frame(frame: &Frame) -> String {
         _ => format!("offset {}", frame.offset),
     };
     format!("{module}\t{function}\t{place}")
-}
-
-/// The 64-bit FNV-1a hash.
-fn hash(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, &byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! Addresses, offsets and values are strings like `"0x1f"`, because some readers round numbers above 2^53.
 
 use crate::raw::{
-    AccessKind, BrokenOff, Certainty, NO_THREAD, RaceKind, RawSegments, RawStored, RawUnobserved, Setting,
+    AccessKind, BrokenOff, Certainty, NO_THREAD, RaceKind, RawSegments, RawUnobserved, RawUnplaced, Setting,
 };
 use crate::report::{Access, Block, Counts, Lock, Object, Origin, Race, Report, Sync, Verdict};
 use crate::text::digits;
@@ -27,63 +27,15 @@ struct Document<'a> {
     verdict: &'static str,
     to_decide: BTreeSet<&'a str>,
     races: Vec<RaceJson<'a>>,
-    counts: CountsJson,
-    unobserved: Vec<UnobservedJson<'a>>,
+    counts: Counts,
+    unobserved: &'a [RawUnobserved],
     diverged: Option<DivergedJson<'a>>,
     broken_off: Option<&'a BrokenOff>,
     complete: bool,
-    segments: Option<SegmentsJson>,
-    unplaced: UnplacedJson,
+    segments: Option<RawSegments>,
+    unplaced: RawUnplaced,
     advice: &'a [String],
     unused_suppressions: &'a [String],
-}
-
-#[derive(Serialize)]
-struct CountsJson {
-    certain: usize,
-    after_first: usize,
-    possible: usize,
-    undecided: usize,
-    atomic: usize,
-    suppressed: usize,
-}
-
-#[derive(Serialize)]
-struct SegmentsJson {
-    exact: StoredJson,
-    snooped: StoredJson,
-}
-
-#[derive(Serialize)]
-struct StoredJson {
-    created: u64,
-    stored_max: u64,
-    bytes_max: u64,
-    compared: u64,
-}
-
-impl SegmentsJson {
-    fn new(segments: RawSegments) -> Self {
-        let stored = |RawStored { created, stored_max, bytes_max, compared }| StoredJson {
-            created,
-            stored_max,
-            bytes_max,
-            compared,
-        };
-        Self { exact: stored(segments.exact), snooped: stored(segments.snooped) }
-    }
-}
-
-#[derive(Serialize)]
-struct UnplacedJson {
-    bytes: u64,
-    certain: bool,
-}
-
-#[derive(Serialize)]
-struct UnobservedJson<'a> {
-    what: &'a str,
-    count: u64,
 }
 
 #[derive(Serialize)]
@@ -113,7 +65,7 @@ struct RaceJson<'a> {
     suppression: Option<&'a str>,
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct ObjectJson<'a> {
     kind: &'static str,
     name: Option<&'a str>,
@@ -145,7 +97,7 @@ struct AccessJson<'a> {
     thread: String,
     thread_number: u32,
     thread_label: Option<&'a str>,
-    kind: &'static str,
+    kind: AccessKind,
     setting: &'static str,
     signal: Option<u32>,
     address: String,
@@ -224,14 +176,12 @@ impl<'a> FrameJson<'a> {
 
 impl<'a> Document<'a> {
     fn new(report: &'a Report) -> Self {
-        let Counts { certain, after_first, possible, undecided, atomic, suppressed } = report.counts();
-        let unobserved = |one: &'a RawUnobserved| UnobservedJson { what: &one.what, count: one.count };
         Self {
             verdict: verdict(report.verdict()),
             to_decide: report.to_decide(),
             races: report.races.iter().map(|race| RaceJson::new(report, race)).collect(),
-            counts: CountsJson { certain, after_first, possible, undecided, atomic, suppressed },
-            unobserved: report.unobserved.iter().map(unobserved).collect(),
+            counts: report.counts(),
+            unobserved: &report.unobserved,
             diverged: report.diverged.as_ref().map(|diverged| {
                 // A divergence without a thread has no event number either.
                 let known = diverged.thread != NO_THREAD;
@@ -243,8 +193,8 @@ impl<'a> Document<'a> {
             }),
             broken_off: report.broken_off.as_ref(),
             complete: report.is_exhaustive(),
-            segments: report.segments.map(SegmentsJson::new),
-            unplaced: UnplacedJson { bytes: report.unplaced.bytes, certain: report.unplaced.certain },
+            segments: report.segments,
+            unplaced: report.unplaced,
             advice: &report.advice,
             unused_suppressions: &report.unused,
         }
@@ -276,19 +226,7 @@ impl<'a> RaceJson<'a> {
 
 impl<'a> ObjectJson<'a> {
     fn new(report: &'a Report, race: &'a Race) -> Self {
-        let unknown = Self {
-            kind: "unknown",
-            name: race.object.name().or(race.member.as_deref()),
-            start: None,
-            size: None,
-            offset: None,
-            module: None,
-            function: None,
-            thread: None,
-            declared: None,
-            allocated: None,
-            freed: None,
-        };
+        let unknown = Self { kind: "unknown", name: race.object.name().or(race.member.as_deref()), ..Self::default() };
         match &race.object {
             Object::Unknown => unknown,
             Object::Global(global) => {
@@ -340,7 +278,7 @@ impl<'a> AccessJson<'a> {
             thread: thread(report, access.thread),
             thread_number: access.thread,
             thread_label: known.map(|thread| thread.label.as_str()).filter(|label| !label.is_empty()),
-            kind: access_kind(access.kind),
+            kind: access.kind,
             setting,
             signal,
             address: hex(access.address),
@@ -397,20 +335,6 @@ pub(crate) const fn race_kind(kind: RaceKind) -> &'static str {
         RaceKind::UseAfterFree => "use-after-free",
         RaceKind::ForeignUnlock => "foreign-unlock",
         RaceKind::DestroyedLocked => "destroyed-locked",
-    }
-}
-
-const fn access_kind(kind: AccessKind) -> &'static str {
-    match kind {
-        AccessKind::Read => "read",
-        AccessKind::Write => "write",
-        AccessKind::AtomicRead => "atomic-read",
-        AccessKind::AtomicWrite => "atomic-write",
-        AccessKind::Free => "free",
-        AccessKind::Synchronise => "synchronise",
-        AccessKind::Lock => "lock",
-        AccessKind::Unlock => "unlock",
-        AccessKind::Destroy => "destroy",
     }
 }
 

@@ -1,9 +1,10 @@
-//! Race reports: their data model, symbolization, suppressions, and output as text, JSON or SARIF 2.1.0.
+//! Race reports: their data model, suppressions, and output as text, JSON or SARIF 2.1.0.
 //!
 //! A replayed process writes its results as 64-bit words ([`wire`]), which decode to a report with bare addresses
-//! ([`raw`]). [`Report::new`] unwinds the stacks ([`locate`]), symbolizes them, groups races with the same
-//! source locations, and hides those that match [`suppressions`]. The report is then formatted as [`text`], JSON or
-//! SARIF. [`classify`] says which instructions are atomic, from the binary and its sources.
+//! ([`raw`]). [`Report::new`] unwinds the stacks ([`locate`]), names them through [`relive_debuginfo`], groups races
+//! with the same source locations, and hides those that match [`suppressions`]. The report is then formatted as
+//! [`text`], JSON or SARIF.
+//! [`classify`] says which instructions are atomic, from the binary and its sources.
 //!
 //! This crate does not know how races are detected, and it prints nothing.
 #![forbid(unsafe_code)]
@@ -20,6 +21,7 @@ pub mod raw;
 pub mod report;
 pub mod rule_file;
 pub mod sarif;
+mod segments;
 pub mod suppressions;
 pub mod text;
 pub mod wire;

@@ -3,6 +3,7 @@
 //! It is the interface between detection and reporting. The replayed process knows nothing of files or debug
 //! information, and the reader knows nothing of how races are found. [`crate::wire`] defines the encoding.
 
+pub use crate::segments::{RawSegments, RawStored};
 use relive_debuginfo::sources::Lacking;
 use relive_debuginfo::stacks::{RawModule, RawStack};
 use std::collections::BTreeMap;
@@ -55,35 +56,12 @@ pub struct BrokenOff {
 }
 
 /// Bytes that race in the detection pass, but whose accesses the identification pass did not reach.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct RawUnplaced {
     /// Number of such bytes.
     pub bytes: u64,
     /// Whether the race is certain: the program has no atomics that could order the bytes unseen by the detection pass.
     pub certain: bool,
-}
-
-/// The columns of `RecPlay`'s table 2 (Ronsse, Christiaens & De Bosschere 2003), for two policies of freeing segments.
-/// The numbers are summed over all processes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RawSegments {
-    /// A segment is freed after the last segment that is concurrent with it.
-    pub exact: RawStored,
-    /// A segment is freed once snooped matrix clocks show that it happens before all threads' current segments.
-    pub snooped: RawStored,
-}
-
-/// The cost of one policy of freeing segments.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RawStored {
-    /// Number of completed segments.
-    pub created: u64,
-    /// Maximum number of segments stored at a time.
-    pub stored_max: u64,
-    /// Maximum size of their location sets.
-    pub bytes_max: u64,
-    /// Number of concurrent pairs, which had to be compared.
-    pub compared: u64,
 }
 
 /// A thread.
@@ -126,7 +104,7 @@ impl RaceKind {
     pub const ALL: [Self; 5] = [Self::Data, Self::Free, Self::UseAfterFree, Self::ForeignUnlock, Self::DestroyedLocked];
 
     /// True if the finding is a misused mutex, whose first access is the lock.
-    pub const fn is_misuse(self) -> bool {
+    pub(crate) const fn is_misuse(self) -> bool {
         matches!(self, Self::ForeignUnlock | Self::DestroyedLocked)
     }
 }
@@ -182,7 +160,8 @@ impl RawRace {
 }
 
 /// The kind of an access.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum AccessKind {
     /// A plain load.
     #[default]
@@ -296,7 +275,7 @@ pub struct RawOrigin {
 }
 
 /// Something that the detector could not observe.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct RawUnobserved {
     /// A description for the user.
     pub what: String,

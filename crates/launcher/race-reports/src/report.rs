@@ -104,7 +104,7 @@ pub struct UndecidedPair {
 }
 
 /// The number of races in each class.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Counts {
     /// Races that no other race precedes.
     pub certain: usize,
@@ -349,7 +349,7 @@ impl Race {
     }
 
     /// The total number of bytes on which these locations race.
-    pub fn bytes_in_all(&self) -> u64 {
+    pub(crate) fn bytes_in_all(&self) -> u64 {
         self.lines.values().map(|bytes| u64::from(bytes.count_ones())).sum()
     }
 

@@ -145,7 +145,7 @@ impl Suppressions {
     }
 
     /// Like [`Suppressions::matching`], for a misused mutex. A `mutex` rule applies to it as a `race` rule does.
-    pub fn matching_misuse(&self, subject: &Subject<'_>) -> Option<usize> {
+    pub(crate) fn matching_misuse(&self, subject: &Subject<'_>) -> Option<usize> {
         let as_race = |rule: &Rule| Rule { kind: RuleKind::Race, ..rule.clone() }.hides(subject);
         self.rules.iter().position(|rule| rule.hides(subject) || rule.kind == RuleKind::Other("mutex") && as_race(rule))
     }
@@ -176,7 +176,7 @@ impl Rule {
 
 /// Suggests the narrowest rule that hides the race of these two accesses on this variable. `None` if both stacks have
 /// only system library frames, which all code calls, and there is no variable.
-pub fn suggestion(stacks: [&[Frame]; 2], variable: Option<&str>) -> Option<String> {
+pub(crate) fn suggestion(stacks: [&[Frame]; 2], variable: Option<&str>) -> Option<String> {
     let sides = stacks.map(Side::of);
     let sides = || sides.iter().flatten();
     let rule = |kind: RuleKind, what: &str| format!("{}:^{what}$", kind.name());

@@ -7,8 +7,7 @@
 
 mod access;
 mod object;
-mod page;
-mod segments;
+pub(crate) mod page;
 mod words;
 
 pub use words::headline;
@@ -162,7 +161,7 @@ impl Report {
         }
         if let Some(segments) = &self.segments {
             page.blank()?;
-            segments::table(page, segments)?;
+            crate::segments::table(page, segments)?;
         }
         for (title, lines) in [("For better names:", &self.advice), ("Suppressions that hid nothing:", &self.unused)] {
             if !lines.is_empty() {

@@ -4,11 +4,12 @@
 use super::code::{self, CodeCounts};
 use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind, Register};
 use object::elf;
-use object::read::elf::{Dyn, ElfFile64, ElfSymbol64};
+use object::read::elf::{Dyn, ElfSymbol64};
 use object::{
     LittleEndian, Object, ObjectSection, ObjectSegment, ObjectSymbol, ObjectSymbolTable, RelocationTarget, SectionKind,
     SegmentFlags,
 };
+use relive_debuginfo::names::ElfBytes;
 use relive_libc_table::{Symbol, Treatment};
 use relive_patch::analysis::functions::CodeAnalysis;
 use relive_patch::nondet;
@@ -89,12 +90,11 @@ fn with_treatment<S: Serializer>(symbols: &[&'static Symbol], serializer: S) -> 
     }))
 }
 
-type Elf<'a> = ElfFile64<'a, LittleEndian>;
 type ElfSymbol<'a, 'b> = ElfSymbol64<'a, 'b, LittleEndian>;
 
 /// Analyses the ELF file at `path`, whose contents are `bytes`.
 pub(super) fn read(path: &Path, bytes: &[u8], role: Role) -> object::Result<Module> {
-    let elf = Elf::parse(bytes)?;
+    let elf = ElfBytes::parse(bytes)?;
     let origin = path.parent().map(|folder| folder.to_string_lossy().into_owned()).unwrap_or_default();
     let dynamic = Dynamic::read(&elf, bytes, &origin)?;
     let is_runtime = matches!(role, Role::Glibc | Role::Cxx);
@@ -131,7 +131,7 @@ struct Dynamic {
 }
 
 impl Dynamic {
-    fn read(elf: &Elf<'_>, bytes: &[u8], origin: &str) -> object::Result<Self> {
+    fn read(elf: &ElfBytes<'_>, bytes: &[u8], origin: &str) -> object::Result<Self> {
         let mut dynamic = Self::default();
         let endian = LittleEndian;
         let Some((entries, link)) = elf.elf_section_table().dynamic(endian, bytes)? else { return Ok(dynamic) };
@@ -158,7 +158,7 @@ impl Dynamic {
 
 /// Whether the C++ guard functions are linked in statically. They are then defined in the symbol table, if there is
 /// one. A stripped module still contains the name of the exception that only they throw.
-fn has_guards(elf: &Elf<'_>, bytes: &[u8], needed: &[String]) -> bool {
+fn has_guards(elf: &ElfBytes<'_>, bytes: &[u8], needed: &[String]) -> bool {
     let defined = |symbol: ElfSymbol<'_, '_>| symbol.is_definition() && symbol.name() == Ok("__cxa_guard_acquire");
     if elf.symbols().any(defined) || elf.dynamic_symbols().any(defined) {
         return true;
@@ -172,7 +172,7 @@ fn contains(bytes: &[u8], wanted: &[u8]) -> bool {
     memchr::memmem::find(bytes, wanted).is_some()
 }
 
-fn language(elf: &Elf<'_>) -> Option<Language> {
+fn language(elf: &ElfBytes<'_>) -> Option<Language> {
     if elf.section_by_name(".go.buildinfo").is_some() || elf.section_by_name(".note.go.buildid").is_some() {
         return Some(Language::Go);
     }
@@ -182,7 +182,7 @@ fn language(elf: &Elf<'_>) -> Option<Language> {
 }
 
 /// Counts the byte sequences that look like nondeterministic instructions but cannot be confirmed to be code.
-fn unsure(elf: &Elf<'_>, bytes: &[u8]) -> u32 {
+fn unsure(elf: &ElfBytes<'_>, bytes: &[u8]) -> u32 {
     const EXECUTABLE: u32 = 1;
     let mut known = CodeAnalysis::in_bytes(bytes);
     let executable = |segment: &_| matches!(ObjectSegment::flags(segment), SegmentFlags::Elf { p_flags } if p_flags & EXECUTABLE != 0);
@@ -192,7 +192,7 @@ fn unsure(elf: &Elf<'_>, bytes: &[u8]) -> u32 {
     codes.map(|(at, code)| nondet::find(code, at, &mut known, |_, _, _| {}).unsure).sum()
 }
 
-fn count(elf: &Elf<'_>) -> CodeCounts {
+fn count(elf: &ElfBytes<'_>) -> CodeCounts {
     let slots = slots_of_syscall(elf);
     let mut stubs: BTreeMap<u64, bool> = BTreeMap::new();
     let mut calls_syscall = |instruction: &Instruction| match instruction.op0_kind() {
@@ -213,7 +213,7 @@ fn count(elf: &Elf<'_>) -> CodeCounts {
 }
 
 /// Returns the addresses of the GOT slots that the dynamic loader fills with the address of libc's `syscall` function.
-fn slots_of_syscall(elf: &Elf<'_>) -> BTreeSet<u64> {
+fn slots_of_syscall(elf: &ElfBytes<'_>) -> BTreeSet<u64> {
     let Some(symbols) = elf.dynamic_symbol_table() else { return BTreeSet::new() };
     let relocations = elf.dynamic_relocations().into_iter().flatten();
     relocations
@@ -226,7 +226,7 @@ fn slots_of_syscall(elf: &Elf<'_>) -> BTreeSet<u64> {
 }
 
 /// Whether `target` is a PLT stub for one of `slots`: a single indirect jump, optionally after an `endbr64`.
-fn stub_leads_to(elf: &Elf<'_>, target: u64, slots: &BTreeSet<u64>) -> bool {
+fn stub_leads_to(elf: &ElfBytes<'_>, target: u64, slots: &BTreeSet<u64>) -> bool {
     const STUB_BYTES: u64 = 16;
     let stub = elf.segments().find_map(|segment| segment.data_range(target, STUB_BYTES).ok().flatten());
     let Some(stub) = stub else { return false };

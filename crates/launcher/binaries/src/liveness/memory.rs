@@ -5,6 +5,7 @@
 
 use iced_x86::{Decoder, DecoderOptions, Instruction};
 use object::{Object, ObjectSection, ObjectSegment};
+use relive_debuginfo::names::ElfBytes;
 use relive_debuginfo::stacks::RawModule;
 use relive_processes::maps::{self, Mapping};
 use std::cell::{OnceCell, RefCell};
@@ -118,7 +119,7 @@ impl Memory {
         let maps = maps::of(self.pid).unwrap_or_default();
         let Mapping { range: code, offset, path, .. } = maps.iter().find(|it| it.range.contains(&pc))?;
         let file = std::fs::read(path).ok()?;
-        let file = object::File::parse(&*file).ok()?;
+        let file = ElfBytes::parse(&file).ok()?;
         let in_file = pc - code.start + offset;
         let segment = file.segments().find(|segment| {
             let (start, size) = segment.file_range();

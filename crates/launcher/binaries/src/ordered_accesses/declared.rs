@@ -8,7 +8,6 @@
 
 mod binary;
 mod c_lines;
-mod c_text;
 mod file;
 mod first_attempt;
 mod function;
@@ -16,10 +15,11 @@ mod gap;
 mod headers;
 mod marks;
 mod search;
+mod statements;
 
 pub use gap::Gap;
 
-use super::{OrderedAccesses, builds, lists};
+use super::{OrderedAccesses, cache};
 use file::{Fetch, File};
 use relive_processes::binary_id;
 use relive_processes::launch::Runtime;
@@ -32,7 +32,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The version of the search rules. It is part of the cache file names, so results of other versions are ignored.
-const RULES_VERSION: u32 = 6;
+const RULES_VERSION: u32 = 7;
 
 /// The atomic loads and stores of one file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,7 +66,7 @@ impl std::fmt::Display for Incomplete {
 impl FileAtomics {
     /// Searches the file at `path`, without the cache. Returns `None` if that is no readable ELF file.
     pub fn of(path: &Path) -> Option<Self> {
-        let key = builds::key_of(path)?;
+        let key = cache::key_of(path)?;
         if file::is_glibc(path) {
             return Some(Self { key, ..Self::default() });
         }
@@ -123,7 +123,7 @@ impl Declared {
     /// Returns the accesses of a file that a process has open. `open` is its path under `/proc`. The file's
     /// real path is preferred, because separate debug information may lie next to it.
     pub fn in_open_file(&self, open: &Path) -> Option<FileAtomics> {
-        let named = fs::read_link(open).ok().filter(|named| builds::key_of(named) == builds::key_of(open));
+        let named = fs::read_link(open).ok().filter(|named| cache::key_of(named) == cache::key_of(open));
         self.in_loaded_file(named.unwrap_or_else(|| open.to_owned()))
     }
 
@@ -156,7 +156,7 @@ impl Declared {
     /// Returns the accesses of the file at `path`.
     pub fn in_file(&self, path: &Path) -> Option<FileAtomics> {
         if self.own.iter().any(|own| own == path) {
-            return Some(FileAtomics { key: builds::key_of(path)?, ..FileAtomics::default() });
+            return Some(FileAtomics { key: cache::key_of(path)?, ..FileAtomics::default() });
         }
         let is_valid = |found: &FileAtomics| !may_be_closed(found.gap.as_ref(), path);
         self.cached("", path, is_valid, || FileAtomics::of(path))
@@ -172,14 +172,14 @@ impl Declared {
     ) -> Option<T> {
         // The result depends on the file's name and folder too.
         let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-        let key = relive_trace::accesses::key(builds::key_of(path)?, real.as_os_str().as_encoded_bytes());
+        let key = relive_trace::accesses::key(cache::key_of(path)?, real.as_os_str().as_encoded_bytes());
         let cache = self.folder.join(format!("atomics{RULES_VERSION}-{kind}{key:016x}.json"));
         let cached = fs::read(&cache).ok().and_then(|text| serde_json::from_slice(&text).ok());
         cached.filter(is_valid).or_else(|| {
             let found = find()?;
             // If this fails, the file is read again next time.
-            let _ = lists::write(&cache, &found);
-            lists::newest(&self.folder, "atomics");
+            let _ = cache::write(&cache, &found);
+            cache::newest(&self.folder, "atomics");
             Some(found)
         })
     }

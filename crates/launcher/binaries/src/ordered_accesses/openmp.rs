@@ -6,11 +6,11 @@
 
 mod constructs;
 
-use addr2line::Loader;
 use constructs::Moves;
-pub(super) use constructs::{Constructs, read as read_source};
+pub(super) use constructs::{Constructs, is_fortran};
 use iced_x86::{Decoder, DecoderOptions, FlowControl, Instruction, InstructionInfoFactory, OpAccess, Register};
 use object::{Object, ObjectSegment, ObjectSymbol, SymbolKind};
+use relive_debuginfo::names::{DebugInfo, ElfBytes};
 use relive_trace::accesses::key;
 use relive_trace::control::rank::unseen;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,20 +39,20 @@ impl AtomicMoves {
         let binary = Binary::parse(&bytes)?;
         let (mut sources, mut offsets) = (Constructs::new(built), BTreeSet::new());
         let mut regions = binary.regions();
-        let (mut has_lines, mut has_constructs) = (false, false);
-        let loader = Loader::new(path).ok();
-        let rows = loader.as_ref().and_then(|loader| loader.find_location_range(0, u64::MAX).ok());
-        for (address, length, location) in rows.into_iter().flatten() {
-            let range = address..address.saturating_add(length);
-            has_lines = true;
-            regions.remove(&address);
-            if let Some(moves) = location.file.zip(location.line).and_then(|(file, line)| sources.moves_at(file, line))
-            {
-                has_constructs = true;
-                offsets.extend(binary.accesses(&range, moves));
+        let mut has_constructs = false;
+        let tables = DebugInfo::open(path, &[]).map(|debug| debug.line_tables()).unwrap_or_default();
+        for table in &tables {
+            for row in &table.rows {
+                regions.remove(&row.code.start);
+                if row.line != 0
+                    && let Some(&moves) = sources.lines(&table.files[row.file]).get(&row.line)
+                {
+                    has_constructs = true;
+                    offsets.extend(binary.accesses(&row.code, moves));
+                }
             }
         }
-        let unseen = if !has_lines || !regions.is_empty() {
+        let unseen = if tables.is_empty() || !regions.is_empty() {
             unseen::NO_LINES
         } else if has_constructs && binary.file.imports().ok()?.iter().any(|it| WIDE_MOVES.contains(&it.name())) {
             unseen::NOT_PATCHED
@@ -65,14 +65,14 @@ impl AtomicMoves {
 
 struct Binary<'a> {
     bytes: &'a [u8],
-    file: object::File<'a>,
+    file: ElfBytes<'a>,
     /// The names of the functions, by address.
     functions: BTreeMap<u64, &'a str>,
 }
 
 impl<'a> Binary<'a> {
     fn parse(bytes: &'a [u8]) -> Option<Self> {
-        let file = object::File::parse(bytes).ok()?;
+        let file = ElfBytes::parse(bytes).ok()?;
         let functions = file.symbols().filter(|symbol| symbol.kind() == SymbolKind::Text && symbol.is_definition());
         let functions = functions.filter_map(|symbol| Some((symbol.address(), symbol.name().ok()?))).collect();
         Some(Self { bytes, file, functions })

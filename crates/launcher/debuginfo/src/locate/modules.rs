@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 /// The encoding of `syscall`.
 const SYSCALL: [u8; 2] = [0x0F, 0x05];
 /// The page size in bytes.
-const PAGE: u64 = 4096;
+const PAGE: u64 = relive_sys::linux::constants::PAGE as u64;
 
 /// The modules of a process.
 pub(super) struct Modules(Vec<Module>);

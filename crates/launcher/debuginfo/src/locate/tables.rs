@@ -108,6 +108,12 @@ impl Tables {
     }
 }
 
+/// The code of each function in an `.eh_frame` section, which has these `bytes` at the file address `address`.
+pub fn listed_functions(bytes: &[u8], address: u64) -> Vec<Range<u64>> {
+    let bases = BaseAddresses::default().set_eh_frame(address);
+    entries(&eh_frame(bytes), &bases).iter().map(|entry| entry.start..entry.end).collect()
+}
+
 fn bases(file: &Elf<'_>) -> BaseAddresses {
     let address = |name| file.section_by_name(name).map_or(0, |section| section.address());
     BaseAddresses::default().set_eh_frame(address(".eh_frame")).set_text(address(".text")).set_got(address(".got"))

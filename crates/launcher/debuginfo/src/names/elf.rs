@@ -3,15 +3,18 @@
 
 use super::dwarf::Debug;
 use crate::go::GoTables;
-use object::read::elf::ProgramHeader;
-use object::{Object, ObjectSection, ObjectSymbol, ReadCache, StringTable, SymbolKind};
+use object::read::elf::{ElfFile64, ProgramHeader};
+use object::{LittleEndian, Object, ObjectSection, ObjectSymbol, ReadCache, StringTable, SymbolKind};
 use std::borrow::Cow;
 use std::fmt::Write;
 use std::fs::File;
 use std::iter::repeat;
 use std::path::{Path, PathBuf};
 
-pub(crate) type Elf<'a> = object::File<'a, &'a ReadCache<File>>;
+/// An ELF file in memory. `object::File` would compile the readers of all other formats into each crate that uses it.
+pub type ElfBytes<'a> = ElfFile64<'a, LittleEndian>;
+/// An ELF file whose parts are read on demand.
+pub(crate) type Elf<'a> = ElfFile64<'a, LittleEndian, &'a ReadCache<File>>;
 
 /// The symbols and debug information of a module.
 pub(super) struct Image {
@@ -92,15 +95,11 @@ impl Image {
         let loader = debug_path.as_ref().map(|path| addr2line::Loader::new_with_sup(path, supplement.as_ref()));
         let debug = debug_path.as_ref().and_then(|path| Debug::open(path, supplement.as_deref()));
         let mut found = symbols(&elf);
-        if let Some(separate_debug_file) = separate_debug_file.and_then(|path| File::open(path).ok()) {
-            let separate_debug_file = ReadCache::new(separate_debug_file);
-            if let Ok(elf) = Elf::parse(&separate_debug_file) {
-                let more = symbols(&elf);
-                found.functions.extend(more.functions);
-                found.data.extend(more.data);
-                found.thread_locals.extend(more.thread_locals);
-                found.has_symtab |= more.has_symtab;
-            }
+        if let Some(more) = separate_debug_file.and_then(|path| with_elf(&path, symbols)) {
+            found.functions.extend(more.functions);
+            found.data.extend(more.data);
+            found.thread_locals.extend(more.thread_locals);
+            found.has_symtab |= more.has_symtab;
         }
         let loader = loader.and_then(Result::ok);
         Ok(Self {
@@ -157,7 +156,6 @@ pub(super) fn debug_file(path: &Path, roots: &[PathBuf]) -> Option<PathBuf> {
 /// The size of the `PT_TLS` segment of the file at `path`.
 pub(super) fn tls_bytes(path: &Path) -> Option<u64> {
     with_elf(path, |elf| {
-        let object::File::Elf64(elf) = elf else { return None };
         let endian = elf.endian();
         let found = elf.elf_program_headers().iter().find(|header| header.p_type(endian) == object::elf::PT_TLS)?;
         Some(found.p_memsz(endian))
@@ -180,7 +178,6 @@ pub(super) struct Symbols {
 
 pub(super) fn symbols(elf: &Elf<'_>) -> Symbols {
     let mut symbols = Symbols { has_symtab: elf.symbols().next().is_some(), ..Symbols::default() };
-    let object::File::Elf64(elf) = elf else { return symbols };
     // `name()` would make two system calls for each symbol.
     let [full, dynamic] = [elf.elf_symbol_table(), elf.elf_dynamic_symbol_table()].map(|table| {
         let bytes = elf.section_by_index(table.string_section()).and_then(|section| section.data()).unwrap_or_default();
@@ -232,8 +229,7 @@ pub(super) fn supplement_id(path: &Path) -> Option<Vec<u8>> {
 }
 
 fn is_of(path: &Path, build_id: &[u8]) -> bool {
-    let Ok(file) = File::open(path).map(ReadCache::new) else { return false };
-    Elf::parse(&file).is_ok_and(|elf| elf.build_id().ok().flatten().unwrap_or_default() == build_id)
+    with_elf(path, |elf| elf.build_id().ok().flatten().unwrap_or_default() == build_id) == Some(true)
 }
 
 fn by_build_id(build_id: &[u8]) -> Option<PathBuf> {
@@ -242,7 +238,7 @@ fn by_build_id(build_id: &[u8]) -> Option<PathBuf> {
 }
 
 /// Formats bytes in hexadecimal, as `readelf` prints a build-id.
-pub(crate) fn hex(bytes: &[u8]) -> String {
+pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         let _ = write!(text, "{byte:02x}");
         text

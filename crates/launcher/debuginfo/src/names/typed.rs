@@ -14,6 +14,7 @@
 mod flow;
 mod function;
 
+use super::ElfBytes;
 use super::types::{Leaf, Shared, TypeId};
 use super::typing::Typing;
 use flow::Flow;
@@ -102,7 +103,7 @@ pub(super) fn reached(typing: &Typing, bytes: &[u8], pc: u64, size: u64) -> Opti
 }
 
 /// Maps each word that the loader relocates to an address in this file to that address.
-fn slots(file: &object::File<'_>) -> HashMap<u64, u64> {
+fn slots(file: &ElfBytes<'_>) -> HashMap<u64, u64> {
     let symbols = file.dynamic_symbol_table();
     let address = |relocation: &object::Relocation| match (relocation.flags(), relocation.target()) {
         (RelocationFlags::Elf { r_type: R_X86_64_RELATIVE }, _) => u64::try_from(relocation.addend()).ok(),
@@ -118,7 +119,7 @@ fn slots(file: &object::File<'_>) -> HashMap<u64, u64> {
 
 impl<'a> File<'a> {
     fn new(typing: &'a Typing, bytes: &'a [u8]) -> Option<Self> {
-        let file = object::File::parse(bytes).ok()?;
+        let file = ElfBytes::parse(bytes).ok()?;
         let segments = file.segments().filter_map(|segment| Some((segment.address(), segment.data().ok()?))).collect();
         Some(Self { typing, segments, slots: slots(&file) })
     }

@@ -3,8 +3,8 @@
 //! A checksum in the line table decides alone. gcc and rustc usually write none. The file must then be no newer than the
 //! binary, untouched since the recording, and have a token at each position of the line table.
 
+use super::directives::{self, Include};
 use super::fences::{self, Definition};
-use super::includes;
 use super::operations::{self, Operation};
 use super::tokens::{Kind, Position, Syntax, Token, tokens};
 use crate::names::CompiledFile;
@@ -12,6 +12,7 @@ use md5::{Digest, Md5};
 use std::fs;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::time::Duration;
 
 /// A larger file counts as unreadable.
@@ -29,18 +30,27 @@ pub(super) struct SourceFile {
     anchors: Vec<RangeInclusive<Position>>,
     pub(super) operations: Vec<Operation>,
     pub(super) definitions: Vec<Definition>,
-    pub(super) includes: Vec<String>,
+    pub(super) includes: Vec<Include>,
 }
 
 pub(super) fn time(seconds: i64, nanoseconds: i64) -> Duration {
     Duration::new(seconds.max(0) as u64, nanoseconds as u32)
 }
 
+fn read_bytes(path: &Path) -> Option<Vec<u8>> {
+    // Debug information may name anything, such as a device or a pipe.
+    path.metadata().ok().filter(|found| found.is_file() && found.len() <= FILE_BYTES_MAX)?;
+    fs::read(path).ok()
+}
+
+/// The text of a source file, whether or not it has changed since the build.
+pub fn read_source(path: &Path) -> Option<String> {
+    Some(String::from_utf8_lossy(&read_bytes(path)?).into_owned())
+}
+
 impl SourceFile {
     pub(super) fn read(path: &str, syntax: Syntax) -> Option<Self> {
-        // Debug information may name anything, such as a device or a pipe.
-        fs::metadata(path).ok().filter(|found| found.is_file() && found.len() <= FILE_BYTES_MAX)?;
-        let text = fs::read(path).ok()?;
+        let text = read_bytes(Path::new(path))?;
         // Taken last, the times also show an edit during the read.
         let status = fs::metadata(path).ok()?;
         let modified = time(status.mtime(), status.mtime_nsec());
@@ -58,7 +68,7 @@ impl SourceFile {
             anchors: tokens.iter().map(|token| anchor(token, syntax)).collect(),
             operations: operations::find(&tokens),
             definitions: fences::definitions(&tokens),
-            includes: includes::names(&tokens),
+            includes: directives::includes(&tokens),
         }
     }
 

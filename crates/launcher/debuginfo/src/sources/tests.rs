@@ -1,6 +1,8 @@
 //! Tests of the tokenizer, of what is found in its tokens, and of the stored form.
 
+use super::directives::{includes, macros};
 use super::file::SourceFile;
+use super::includes::HeaderSearch;
 use super::tokens::{Kind, Syntax, tokens};
 use super::{BinaryFacts, Facts, Moves, Operation, fences, operations};
 use proptest::prelude::*;
@@ -26,6 +28,59 @@ fn comments_and_literals_hold_no_names() {
     }
     for text in ["a /* /* x */ x */ b", "a // \\\nb", "&'a 'x' '\\'' b", "a r#\"x\" x\"# b", "a \"x\nx\" b"] {
         assert_eq!(names(text, Syntax::Rust), "ab", "{text}");
+    }
+}
+
+#[test]
+fn a_raw_string_without_an_end_hides_nothing() {
+    assert_eq!(names("a(R\"x\"); b();", Syntax::C), "aRb");
+}
+
+fn headers(text: &str) -> Vec<String> {
+    includes(&tokens(text.as_bytes(), Syntax::C)).into_iter().map(|include| include.name).collect()
+}
+
+#[test]
+fn directives_name_headers_and_free_words() {
+    let text = "# include <a/b.h>\nint x;\n#define GET(p) \\\n  load(p, N)\n#define M (p)\n";
+    assert_eq!(headers(text), ["a/b.h"]);
+    assert_eq!(macros(&tokens(text.as_bytes(), Syntax::C)), [("GET", vec!["load", "N"]), ("M", vec!["p"])]);
+    assert_eq!(headers("/*\n#include <a.h>\n*/ #include \\ \n <b//c.h>"), ["b//c.h"]);
+}
+
+#[test]
+fn only_the_headers_of_other_platforms_are_left_out() {
+    for (condition, wanted) in [
+        ("ifdef _WIN32 // comment", &["b", "c"][..]),
+        ("if defined(__APPLE__) || defined(__FreeBSD__)", &["b", "c"]),
+        ("if !defined(_WIN32)", &["a", "c"]),
+        ("ifdef __linux__", &["a", "c"]),
+        ("if defined(_WIN32) || HAVE_A", &["a", "b", "c"]),
+        ("ifndef GUARD", &["a", "b", "c"]),
+    ] {
+        let text = format!("#{condition}\n#if X\n#include <a>\n#endif\n#else\n#include <b>\n#endif\n#include <c>");
+        assert_eq!(headers(&text), wanted, "{condition}");
+    }
+}
+
+#[test]
+fn the_form_of_an_include_says_where_its_header_may_be() {
+    let root = tempfile::tempdir().unwrap();
+    for file in ["src/a.h", "src/atomic", "include/a.h", "include/b.h"].map(|name| root.path().join(name)) {
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, "").unwrap();
+    }
+    for (directive, wanted) in [
+        ("#include \"a.h\"", Some(&["src/a.h"][..])),
+        ("#include_next \"a.h\"", Some(&["src/a.h", "include/a.h"])),
+        ("#include \"b.h\"", Some(&["include/b.h"])),
+        ("#include <atomic>", Some(&[])),
+        ("#include <absent.h>", None),
+        ("#include CONFIG", None),
+    ] {
+        let include = &includes(&tokens(directive.as_bytes(), Syntax::C))[0];
+        let found = HeaderSearch::around([root.path()]).find(include, &root.path().join("src/a.c"));
+        assert_eq!(found, wanted.map(|names| names.iter().map(|name| root.path().join(name)).collect()), "{directive}");
     }
 }
 
@@ -96,7 +151,8 @@ fn a_fence_counts_if_the_last_function_reaches_it() {
 
 /// Arbitrary bytes between the pieces that the tokenizer and its users look for.
 fn any_source() -> impl Strategy<Value = Vec<u8>> {
-    let pieces = "/*|*/|//|\\|\n|\r|\"|'|R\"|r#|#|(|)|{|}|[|]|,|;|::| |é|1|Relaxed|atomic_load(|#define |#include |#pragma omp |atomic ";
+    let pieces = "#if |#else|#endif|!|<|>|/*|*/|//|\\|\n|\r|\"|'|R\"|r#|#|(|)|{|}|[|]|,|;|::| |é|1|\
+        Relaxed|atomic_load(|#define |#include |#pragma omp |atomic ";
     let piece = prop::sample::select(pieces.split('|').map(Vec::from).collect::<Vec<_>>());
     let part = prop_oneof![9 => piece, 1 => any::<u8>().prop_map(|byte| vec![byte])];
     prop::collection::vec(part, 0..60).prop_map(|parts| parts.concat())
@@ -110,10 +166,13 @@ proptest! {
         for syntax in [Syntax::C, Syntax::Rust] {
             let all = tokens(&text, syntax);
             prop_assert!(all.windows(2).all(|pair| pair[0].end <= pair[1].start));
+            prop_assert!(includes(&all).len() + macros(&all).len() <= text.split(|&byte| byte == b'\n').count());
             for token in all {
                 let (line, column) = token.start;
                 let rest = text.splitn(line as usize, |&byte| byte == b'\n').last().unwrap();
                 prop_assert!(rest[column as usize - 1..].starts_with(token.text.as_bytes()));
+                prop_assert!((1..=line).contains(&token.logical_line));
+                prop_assert!(token.text.is_empty() || token.end.0 == line + token.text.matches('\n').count() as u32);
             }
             SourceFile::parse(&text, syntax);
         }

@@ -3,53 +3,69 @@
 //! Any bytes are accepted. The text is not preprocessed, but the bounds of each directive are marked.
 
 /// A line and a column in bytes, both from 1, as in a line table.
-pub(crate) type Position = (u32, u32);
+pub type Position = (u32, u32);
 
 /// The lexical rules to apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Syntax {
+pub enum Syntax {
+    /// C and C++.
     C,
+    /// Rust, which has lifetimes and nested comments, and no directives.
     Rust,
 }
 
+/// The class of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub enum Kind {
     /// An identifier or a keyword.
     Name,
-    /// A number, a string or a character.
+    /// A number, a string, a character or a header's name.
     Literal,
     /// One byte of punctuation.
     Mark,
 }
 
+/// A name, literal or mark, with its place in the text.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Token<'a> {
-    pub(super) kind: Kind,
+pub struct Token<'a> {
+    /// Its class.
+    pub kind: Kind,
     /// Empty if the token is not UTF-8.
-    pub(super) text: &'a str,
-    pub(super) start: Position,
+    pub text: &'a str,
+    /// The position of the first byte.
+    pub start: Position,
     /// The position after the last byte.
-    pub(super) end: Position,
+    pub end: Position,
+    /// The first of the lines that backslashes, comments or literals join with the token's own.
+    pub logical_line: u32,
     /// The first line of the preprocessor directive that the token is part of.
-    pub(super) directive: Option<u32>,
+    pub directive: Option<u32>,
 }
 
-pub(super) fn tokens(text: &[u8], syntax: Syntax) -> Vec<Token<'_>> {
+/// The tokens of `text`, in their order.
+pub fn tokens(text: &[u8], syntax: Syntax) -> Vec<Token<'_>> {
     let mut all = Vec::new();
     let mut rest = text.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(text);
     let mut start = (1, 1);
+    let mut logical_line = 1;
     let mut directive = None;
     while let Some(&first) = rest.first() {
         match first {
-            b'\n' => directive = None,
+            b'\n' => (logical_line, directive) = (start.0 + 1, None),
             b'#' if syntax == Syntax::C => directive = directive.or(Some(start.0)),
             _ => {}
         }
-        let (kind, length) = next(rest, syntax);
+        let (kind, length) = match all[..] {
+            [.., Token { text: "#", .. }, Token { text: "include" | "include_next", .. }] if first == b'<' => {
+                (Some(Kind::Literal), quoted(rest, b'>', syntax))
+            }
+            _ => next(rest, syntax),
+        };
         let (bytes, after) = rest.split_at(length.min(rest.len()));
         let end = bytes.iter().copied().fold(start, advance);
         if let Some(kind) = kind {
-            all.push(Token { kind, text: str::from_utf8(bytes).unwrap_or_default(), start, end, directive });
+            let text = str::from_utf8(bytes).unwrap_or_default();
+            all.push(Token { kind, text, start, end, logical_line, directive });
         }
         rest = after;
         start = end;
@@ -64,12 +80,15 @@ fn advance((line, column): Position, byte: u8) -> Position {
 /// The kind and length of what `text` starts with. Space and comments have no kind.
 fn next(text: &[u8], syntax: Syntax) -> (Option<Kind>, usize) {
     match text {
-        [b'\\', b'\n', ..] => (None, 2),
-        [b'\\', b'\r', b'\n', ..] => (None, 3),
+        [b'\\', rest @ ..] => {
+            // Compilers allow blanks between a backslash and the end of its line.
+            let blanks = count(rest, |byte| matches!(byte, b' ' | b'\t' | b'\r'));
+            if rest.get(blanks) == Some(&b'\n') { (None, blanks + 2) } else { (Some(Kind::Mark), 1) }
+        }
         [b'/', b'/', ..] => (None, line_comment(text, syntax)),
         [b'/', b'*', ..] => (None, block_comment(text, syntax)),
         [b'\'', rest @ ..] if syntax == Syntax::Rust && is_lifetime(rest) => (Some(Kind::Mark), 1),
-        [b'"' | b'\'', ..] => (Some(Kind::Literal), quoted(text, syntax)),
+        [b'"' | b'\'', ..] => (Some(Kind::Literal), quoted(text, text[0], syntax)),
         [b'0'..=b'9', ..] => (Some(Kind::Literal), count(text, |byte| is_of_name(byte) || byte == b'\'')),
         [first, ..] if first.is_ascii_whitespace() => (None, 1),
         [first, ..] if is_of_name(*first) => {
@@ -117,21 +136,21 @@ fn block_comment(text: &[u8], syntax: Syntax) -> usize {
 }
 
 /// In C a literal ends with its line at the latest, because `#error` and `#if 0` may contain a lone quote.
-fn quoted(text: &[u8], syntax: Syntax) -> usize {
+fn quoted(text: &[u8], closing: u8, syntax: Syntax) -> usize {
     let mut at = 1;
     while at < text.len() {
         match text[at..] {
             [b'\\', b'\r', b'\n', ..] => at += 3,
             [b'\\', ..] => at += 2,
             [b'\n', ..] if syntax == Syntax::C => break,
-            [byte, ..] if byte == text[0] => return at + 1,
+            [byte, ..] if byte == closing => return at + 1,
             _ => at += 1,
         }
     }
     at
 }
 
-/// The length of the raw string in `text`, if `prefix` introduces one.
+/// The length of the raw string in `text`, if `prefix` introduces one. If it never ends, `R` is a macro of ISO C.
 fn raw_string(prefix: &[u8], text: &[u8], syntax: Syntax) -> Option<usize> {
     const DELIMITER_BYTES_MAX: usize = 255;
     let head = &text[..text.len().min(DELIMITER_BYTES_MAX + 1)];
@@ -147,8 +166,13 @@ fn raw_string(prefix: &[u8], text: &[u8], syntax: Syntax) -> Option<usize> {
         _ => return None,
     };
     // The opening is as long as the closing.
-    let inside = text[closing.len()..].windows(closing.len()).position(|window| window == closing);
-    Some(inside.map_or(text.len(), |inside| inside + 2 * closing.len()))
+    let inside = text[closing.len()..].windows(closing.len()).position(|window| window == closing)?;
+    Some(inside + 2 * closing.len())
+}
+
+/// The words in text that is not split into tokens, such as the string of a `_Pragma`.
+pub fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_').filter(|word| !word.is_empty())
 }
 
 /// Whether one of `words` is a part of an identifier, in any letter case: `AtomicLoad` and `rte_atomic64_read` have the

@@ -5,7 +5,7 @@
 
 use super::{Class, Classifier, Shape, shape};
 use iced_x86::{Instruction, Register};
-use relive_debuginfo::names::{Frame, base_name};
+use relive_debuginfo::names::{Frame, Location, base_name};
 use relive_debuginfo::sources::is_library;
 use std::ops::Range;
 
@@ -46,7 +46,7 @@ impl Classifier<'_> {
         moves.map(|address| (address, self.classify(address))).filter(|(_, class)| class.is_atomic()).collect()
     }
 
-    fn may_be_atomic(&self, address: u64, position: &addr2line::Location<'_>) -> Option<bool> {
+    fn may_be_atomic(&self, address: u64, position: &Location<'_>) -> Option<bool> {
         let file = position.file?;
         if base_name(file).contains("atomic") {
             return Some(true);

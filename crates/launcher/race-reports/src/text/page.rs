@@ -7,7 +7,7 @@ use std::fs;
 
 /// The highlighting of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Paint {
+pub(crate) enum Paint {
     Plain,
     Bold,
     /// The headline of a race.
@@ -31,7 +31,7 @@ impl Paint {
 }
 
 /// The output, with a cache of the source files that it quotes.
-pub(super) struct Page<'a> {
+pub(crate) struct Page<'a> {
     out: &'a mut dyn fmt::Write,
     style: Style,
     sources: BTreeMap<String, Option<Vec<String>>>,
@@ -51,7 +51,7 @@ impl<'a> Page<'a> {
     }
 
     /// Writes one line, truncated to the width.
-    pub(super) fn line(&mut self, indent: usize, paint: Paint, text: &str) -> fmt::Result {
+    pub(crate) fn line(&mut self, indent: usize, paint: Paint, text: &str) -> fmt::Result {
         let text = cut(text, self.style.width.saturating_sub(indent).max(20));
         self.put(indent, paint, &text)
     }

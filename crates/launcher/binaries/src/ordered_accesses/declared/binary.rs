@@ -1,16 +1,17 @@
 //! An executable or library as the search for atomic accesses needs it: its functions, and which data can change.
 
-use addr2line::gimli::{self, BaseAddresses, CieOrFde, EhFrame, UnwindSection};
 use object::elf::{PF_W, PT_GNU_RELRO, PT_LOAD};
-use object::read::elf::{ElfFile64, ProgramHeader};
+use object::read::elf::ProgramHeader;
 use object::{LittleEndian, Object, ObjectSection, ObjectSymbol, SectionKind, SymbolKind};
+use relive_debuginfo::locate::listed_functions;
+use relive_debuginfo::names::ElfBytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// A parsed ELF file. Addresses are those that the file states.
 pub(super) struct Binary<'a> {
     pub(super) bytes: &'a [u8],
-    elf: ElfFile64<'a, LittleEndian>,
+    elf: ElfBytes<'a>,
     /// The data that is writable, and the part of it that the loader protects after relocating it.
     writable: Vec<Range<u64>>,
     protected: Vec<Range<u64>>,
@@ -29,7 +30,7 @@ pub(super) struct Code<'a> {
 
 impl<'a> Binary<'a> {
     pub(super) fn parse(bytes: &'a [u8]) -> Option<Self> {
-        let elf = ElfFile64::<LittleEndian>::parse(bytes).ok()?;
+        let elf = ElfBytes::parse(bytes).ok()?;
         let segments = |kind: u32, flags: u32| -> Vec<Range<u64>> {
             let headers = elf.elf_program_headers().iter();
             let wanted =
@@ -97,19 +98,9 @@ impl<'a> Binary<'a> {
 
     /// The start and the end of each function in the unwind table.
     fn listed_functions(&self) -> BTreeMap<u64, u64> {
-        let mut listed = BTreeMap::new();
-        let Some(section) = self.elf.section_by_name(".eh_frame") else { return listed };
-        let table = EhFrame::new(section.data().unwrap_or_default(), gimli::LittleEndian);
-        let bases = BaseAddresses::default().set_eh_frame(section.address());
-        let mut entries = table.entries(&bases);
-        while let Ok(Some(entry)) = entries.next() {
-            if let CieOrFde::Fde(partial) = entry
-                && let Ok(function) = partial.parse(EhFrame::cie_from_offset)
-            {
-                listed.insert(function.initial_address(), function.end_address());
-            }
-        }
-        listed
+        let Some(section) = self.elf.section_by_name(".eh_frame") else { return BTreeMap::new() };
+        let listed = listed_functions(section.data().unwrap_or_default(), section.address());
+        listed.into_iter().map(|code| (code.start, code.end)).collect()
     }
 }
 

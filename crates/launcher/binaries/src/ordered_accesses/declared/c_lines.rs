@@ -4,10 +4,10 @@
 //! statement counts if it has a builtin, the name of something `_Atomic`, or a macro that stands for one of those. A line
 //! that is found in error only adds events.
 
-use super::c_text::{self, Directive, Statement};
 use super::headers::{Reach, Search};
-use crate::ordered_accesses::openmp::read_source;
+use super::statements::{Statement, each_statement};
 use relive_debuginfo::names::{AtomicName, is_atomic_operation};
+use relive_debuginfo::sources::{directives, read_source};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
@@ -34,11 +34,9 @@ impl CSources {
     pub(super) fn read(search: &Search<'_>) -> Self {
         let texts = search.files.iter().filter_map(|&path| Some((path.to_owned(), read_source(path)?))).collect();
         let mut sources = Self { texts, users: HashMap::new(), atomic_macros: HashSet::new() };
-        search.read(Reach::All, |_, directives| {
-            for directive in directives {
-                if let Directive::Define(name, words) = directive {
-                    sources.define(name, words);
-                }
+        search.read(Reach::All, |_, tokens| {
+            for (name, words) in directives::macros(tokens) {
+                sources.define(name, &words);
             }
         });
         let builtins = sources.users.keys().filter(|word| is_builtin(word)).cloned();
@@ -71,7 +69,7 @@ impl CSources {
         let mut lines = BTreeSet::new();
         let Some(text) = self.texts.get(file) else { return lines };
         let mut scope = Scope::new(self, names);
-        c_text::each_statement(text, |statement| {
+        each_statement(text, |statement| {
             let has_builtin =
                 || statement.words.iter().any(|it| is_builtin(it.text) || self.atomic_macros.contains(it.text));
             if scope.is_named_in(statement) || has_builtin() {

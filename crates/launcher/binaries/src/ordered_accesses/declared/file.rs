@@ -5,12 +5,11 @@ use super::gap::Gap;
 use super::headers::{Reach, Search};
 use super::marks::{self, Marks, Ranges};
 use super::search::{self, Found, Knowledge, Undescribed};
-use crate::ordered_accesses::openmp::read_source;
-use relive_debuginfo::names::{DEBUG_ROOT, DebugInfo, Language, LineTable};
+use relive_debuginfo::names::{DEBUG_ROOT, DebugInfo, Language, LineTable, demangle, hex};
+use relive_debuginfo::sources::read_source;
 use relive_processes::program_names::Kind;
 use std::collections::{BTreeSet, HashSet};
 use std::env;
-use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -79,10 +78,7 @@ fn fetch_debug(build_id: &[u8], fetch: Fetch) -> Option<PathBuf> {
     if fetch == Fetch::Never || !has_debuginfod() {
         return None;
     }
-    let id = build_id.iter().fold(String::new(), |mut id, byte| {
-        let _ = write!(id, "{byte:02x}");
-        id
-    });
+    let id = hex(build_id);
     let mut command = Command::new("debuginfod-find");
     let found = command.args(["debuginfo", &id]).stdin(Stdio::null()).stderr(Stdio::null()).output().ok()?;
     let path = str::from_utf8(&found.stdout).ok()?.trim_end();
@@ -157,7 +153,7 @@ impl<'a> File<'a> {
     fn largest(&self, undescribed: &Undescribed) -> Option<String> {
         let (largest, _) = undescribed.functions.iter().max_by_key(|(_, accesses)| accesses)?;
         let (symbol, _) = self.binary.symbols().find(|(_, address)| address == largest)?;
-        Some(relive_debuginfo::frames::plain(&addr2line::demangle_auto(symbol.into(), None)))
+        Some(relive_debuginfo::frames::plain(&demangle(symbol)))
     }
 
     fn gap_in_sources(&self, debug: &DebugInfo, tables: &[LineTable]) -> Option<Gap> {

@@ -2,7 +2,7 @@
 
 use super::c_lines::CSources;
 use super::headers::Search;
-use crate::ordered_accesses::openmp::Constructs;
+use crate::ordered_accesses::openmp::{Constructs, is_fortran};
 use relive_debuginfo::names::{DebugInfo, Language, LineRow, LineTable};
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
@@ -72,14 +72,10 @@ fn rows(tables: &[LineTable]) -> impl Iterator<Item = (&LineTable, &LineRow)> {
 /// The files of `table` whose text can show an atomic access that nothing else shows.
 pub(super) fn sources_of(table: &LineTable) -> BTreeSet<&Path> {
     let with_code: BTreeSet<usize> = table.rows.iter().filter(|row| row.line != 0).map(|row| row.file).collect();
-    let is_wanted = |path: &&Path| {
-        let is_fortran =
-            path.extension().is_some_and(|it| it.as_encoded_bytes().to_ascii_lowercase().starts_with(b"f"));
-        match table.language {
-            Language::C | Language::Cpp => is_c_source(path),
-            Language::Other => is_fortran,
-            Language::Rust => false,
-        }
+    let is_wanted = |path: &&Path| match table.language {
+        Language::C | Language::Cpp => is_c_source(path),
+        Language::Other => is_fortran(path),
+        Language::Rust => false,
     };
     with_code.into_iter().map(|file| table.files[file].as_path()).filter(is_wanted).collect()
 }
@@ -137,7 +133,7 @@ fn statements(debug: &DebugInfo, tables: &[LineTable]) -> Vec<Range<u64>> {
             } else {
                 sources.lines(file, &names)
             };
-            marked.extend(constructs.lines(&file.to_string_lossy()).keys());
+            marked.extend(constructs.lines(file).keys());
             lines.insert(file, marked);
         }
         let by_index: Vec<Option<&BTreeSet<u32>>> = table.files.iter().map(|file| lines.get(file.as_path())).collect();

@@ -3,14 +3,15 @@
 //! The text is not preprocessed. A construct is found as a directive, in `_Pragma` or a macro's arguments, and through
 //! the name of a macro that stands for one. A line that is found in error only adds order.
 
+use relive_debuginfo::sources::directives::{self, Form};
+use relive_debuginfo::sources::includes::HeaderSearch;
+use relive_debuginfo::sources::read_source;
+use relive_debuginfo::sources::tokens::{Syntax, Token, tokens, words};
 use relive_trace::control::rank::unseen;
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// A line table may name any path, such as that of a device.
-const FILE_BYTES_MAX: u64 = 64 << 20;
 /// The most lines of a construct's statement.
 const STATEMENT_LINES_MAX: usize = 16;
 
@@ -31,7 +32,7 @@ impl Moves {
 pub(crate) struct Constructs {
     built: SystemTime,
     /// By file and line.
-    by_file: HashMap<String, BTreeMap<u32, Moves>>,
+    by_file: HashMap<PathBuf, BTreeMap<u32, Moves>>,
     /// The macros that stand for a construct, and the headers that were searched for them.
     macros: HashMap<String, Moves>,
     headers: HashSet<PathBuf>,
@@ -49,22 +50,17 @@ impl Constructs {
         self.unseen
     }
 
-    /// The moves of the construct on this line, if it has one.
-    pub(super) fn moves_at(&mut self, file: &str, line: u32) -> Option<Moves> {
-        self.lines(file).get(&line).copied()
-    }
-
     /// The lines of `file` that have a construct.
-    pub(crate) fn lines(&mut self, file: &str) -> &BTreeMap<u32, Moves> {
+    pub(crate) fn lines(&mut self, file: &Path) -> &BTreeMap<u32, Moves> {
         if !self.by_file.contains_key(file) {
-            let found = self.search_file(Path::new(file));
+            let found = self.search_file(file);
             self.by_file.insert(file.to_owned(), found);
         }
         &self.by_file[file]
     }
 
     fn search_file(&mut self, path: &Path) -> BTreeMap<u32, Moves> {
-        let Some(text) = read(path) else {
+        let Some(text) = read_source(path) else {
             // Compilers invent names such as `<built-in>`.
             if !path.to_string_lossy().ends_with('>') {
                 self.unseen = unseen::NO_SOURCE;
@@ -74,86 +70,97 @@ impl Constructs {
         if path.metadata().and_then(|file| file.modified()).is_ok_and(|modified| modified > self.built) {
             self.unseen = unseen::CHANGED_SOURCE;
         }
-        self.search_headers(path, &text);
-        let is_fortran =
-            path.extension().is_some_and(|it| it.as_encoded_bytes().to_ascii_lowercase().starts_with(b"f"));
-        search(&text, is_fortran, &mut self.macros)
+        self.search_headers(path, &text, &mut HeaderSearch::around([path]));
+        search(&text, is_fortran(path), &mut self.macros)
     }
 
-    /// Collects the macros of the headers next to a file. A line table leaves out a header that has no code.
-    fn search_headers(&mut self, path: &Path, text: &str) {
-        let included = text.lines().filter_map(|line| directive(line, "include")?.split('"').nth(1));
-        for name in included {
-            if let Ok(header) = path.with_file_name(name).canonicalize()
-                && self.headers.insert(header.clone())
-                && let Some(text) = read(&header)
+    /// Collects the macros of the headers that a file names in quotes. A line table leaves out a header that has no code.
+    fn search_headers(&mut self, path: &Path, text: &str, folders: &mut HeaderSearch) {
+        let includes = directives::includes(&tokens(text.as_bytes(), Syntax::C));
+        let quoted = includes.iter().filter(|include| include.form == Form::Quoted);
+        let headers: Vec<PathBuf> = quoted.filter_map(|include| folders.find(include, path)).flatten().collect();
+        for header in headers.iter().flat_map(|header| header.canonicalize()) {
+            if self.headers.insert(header.clone())
+                && let Some(text) = read_source(&header)
             {
-                self.search_headers(&header, &text);
+                self.search_headers(&header, &text, folders);
                 search(&text, false, &mut self.macros);
             }
         }
     }
 }
 
-/// The text of a source file.
-pub(crate) fn read(path: &Path) -> Option<String> {
-    path.metadata().ok().filter(|file| file.is_file() && file.len() <= FILE_BYTES_MAX)?;
-    Some(String::from_utf8_lossy(&fs::read(path).ok()?).into_owned())
+pub(crate) fn is_fortran(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it.as_encoded_bytes().to_ascii_lowercase().starts_with(b"f"))
 }
 
-/// The rest of `line` if it is this directive of the preprocessor.
-fn directive<'a>(line: &'a str, name: &str) -> Option<&'a str> {
-    line.trim_start().strip_prefix('#')?.trim_start().strip_prefix(name)
+/// A line with its continuations.
+struct Line {
+    first: u32,
+    last: u32,
+    text: String,
+    /// Whether a statement ends in it, and whether nothing follows that.
+    ends_statement: bool,
+    is_closed: bool,
 }
 
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_').filter(|word| !word.is_empty())
+fn c_lines(text: &str) -> Vec<Line> {
+    let line = |tokens: &[Token<'_>]| {
+        let texts: Vec<&str> = tokens.iter().map(|token| token.text).collect();
+        let (first, last) = (tokens[0].start.0, tokens[tokens.len() - 1].end.0);
+        let (ends_statement, is_closed) = (texts.contains(&";"), texts.ends_with(&[";"]));
+        Line { first, last, text: texts.join(" "), ends_statement, is_closed }
+    };
+    tokens(text.as_bytes(), Syntax::C).chunk_by(|one, next| one.logical_line == next.logical_line).map(line).collect()
+}
+
+fn fortran_lines(text: &str) -> Vec<Line> {
+    let mut last = 0;
+    let line = |parts: &[&str]| {
+        let first = last + 1;
+        last += parts.len() as u32;
+        let ends_statement = parts.iter().any(|part| part.contains('=') && !part.starts_with('!'));
+        Line { first, last, text: parts.join(" "), ends_statement, is_closed: false }
+    };
+    text.lines().map(str::trim).collect::<Vec<_>>().split_inclusive(|part| !part.ends_with('&')).map(line).collect()
 }
 
 /// Returns the moves by line number, and adds the macros that `text` defines.
 fn search(text: &str, is_fortran: bool, macros: &mut HashMap<String, Moves>) -> BTreeMap<u32, Moves> {
-    let mut found: BTreeMap<u32, Moves> = BTreeMap::new();
-    if macros.is_empty() && !text.to_ascii_lowercase().contains("atomic") {
+    let mut found = BTreeMap::new();
+    let lower = text.to_ascii_lowercase();
+    if macros.is_empty() && !lower.contains("atomic") {
         return found;
     }
-    let lines: Vec<&str> = text.lines().collect();
-    let mut next = 0;
-    while next < lines.len() {
-        let first = next;
-        next += continued(&lines[first..], is_fortran);
-        let whole = lines[first..next].join(" ");
-        let moves = moves_of(&whole, macros);
-        if moves == Moves::default() {
-            continue;
-        }
-        if let Some(name) = directive(&whole, "define").and_then(|rest| words(rest).next()) {
-            macros.insert(name.to_owned(), moves);
-            continue;
-        }
-        let has_statement = !is_fortran && whole.trim_end().ends_with(';');
-        let end = if has_statement { next } else { next + statement(&lines[next..], is_fortran) };
-        for number in first + 1..=end {
-            let known = found.entry(number as u32).or_default();
-            *known = known.or(moves);
-        }
+    if !is_fortran {
+        mark(&c_lines(text), macros, &mut found);
+    }
+    // A file that Fortran includes may have any name.
+    if is_fortran || lower.contains("$omp") {
+        mark(&fortran_lines(text), macros, &mut found);
     }
     found
 }
 
-/// How many of `lines` the first one takes with its continuations.
-fn continued(lines: &[&str], is_fortran: bool) -> usize {
-    let mark = if is_fortran { '&' } else { '\\' };
-    lines.iter().position(|line| !line.trim_end().ends_with(mark)).map_or(lines.len(), |last| last + 1)
-}
-
-/// How many of `lines` reach to the end of their first statement.
-fn statement(lines: &[&str], is_fortran: bool) -> usize {
-    let lines = &lines[..lines.len().min(STATEMENT_LINES_MAX)];
-    let is_last = |line: &&str| match line.trim() {
-        line if is_fortran => line.contains('=') && !line.starts_with('!'),
-        line => line.contains(';') && !line.starts_with("//"),
-    };
-    lines.iter().position(is_last).map_or(lines.len(), |last| last + continued(&lines[last..], is_fortran))
+fn mark(lines: &[Line], macros: &mut HashMap<String, Moves>, found: &mut BTreeMap<u32, Moves>) {
+    for (index, line) in lines.iter().enumerate() {
+        let moves = moves_of(&line.text, macros);
+        if moves == Moves::default() {
+            continue;
+        }
+        let definition = line.text.strip_prefix('#').and_then(|rest| rest.trim_start().strip_prefix("define"));
+        if let Some(name) = definition.and_then(|rest| words(rest).next()) {
+            let known = macros.entry(name.to_owned()).or_default();
+            *known = known.or(moves);
+            continue;
+        }
+        let reach = if line.is_closed { index } else { (index + STATEMENT_LINES_MAX).min(lines.len() - 1) };
+        let end = (index + 1..reach).find(|&next| lines[next].ends_statement).unwrap_or(reach);
+        for number in line.first..=lines[end].last {
+            let known = found.entry(number).or_default();
+            *known = known.or(moves);
+        }
+    }
 }
 
 /// The moves of the constructs that begin in `line`.
@@ -189,6 +196,8 @@ mod tests {
         assert_eq!(found("#pragma omp atomic compare\nif (x < e) { x = e; }\n", false), "1r 2r");
         assert_eq!(found("#pragma omp atomic\nwrite++;\n#pragma omp atomic capture\nv = x++;\n", false), "");
         assert_eq!(found("!$OMP ATOMIC WRITE\n! a = b\nx = &\n 1\n!$omp end atomic\ny = 2\n", true), "1w 2w 3w 4w");
+        assert_eq!(found("#pragma omp atomic read\n/* a; */\nv = x;\n// omp atomic read\n", false), "1r 2r 3r");
+        assert_eq!(found("! src/*.inc\n!$omp atomic read\nv = x\n", false), "2r 3r");
     }
 
     #[test]

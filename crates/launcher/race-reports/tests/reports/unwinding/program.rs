@@ -1,6 +1,7 @@
 //! Compiles and runs the test programs, and decodes their output.
 
 use object::{Object, ObjectSymbol};
+use relive_debuginfo::names::ElfBytes;
 use relive_debuginfo::stacks::{RawStack, StackSnapshot};
 use relive_race_reports::locate;
 use relive_race_reports::raw::RawReport;
@@ -24,7 +25,7 @@ pub(crate) struct ProgramOutput {
 }
 
 fn here(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/unwinding").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/reports/unwinding").join(name)
 }
 
 impl Program {
@@ -37,14 +38,9 @@ impl Program {
         self
     }
 
-    /// Compiles the program to a file with this name, in a folder that lives as long as the result.
-    pub(crate) fn compile(self, name: &str) -> Compiled {
+    /// Compiles the program to a file with this name, in a folder that lives as long as `self`.
+    pub(crate) fn compile(&self, name: &str) -> PathBuf {
         let path = self.folder.path().join(name);
-        self.compile_to(&path);
-        Compiled { _folder: self.folder, path }
-    }
-
-    fn compile_to(&self, path: &Path) {
         let compiler = if self.source.extension().is_some_and(|it| it == "cc") { "c++" } else { "cc" };
         let before = ["-g", "-w", "-pthread", "-fno-lto"];
         let status = Command::new(compiler)
@@ -52,16 +48,16 @@ impl Program {
             .arg(&self.source)
             .args(&self.flags)
             .arg("-o")
-            .arg(path)
+            .arg(&path)
             .status()
             .expect(compiler);
         assert!(status.success(), "{} {:?}", self.source.display(), self.flags);
+        path
     }
 
     /// Compiles and runs the program, and decodes its output.
     pub(crate) fn run(self) -> ProgramOutput {
-        let program = self.folder.path().join("program");
-        self.compile_to(&program);
+        let program = self.compile("program");
         let output = Command::new(&program).output().expect("a program");
         assert!(output.status.success(), "{} {}", output.status, String::from_utf8_lossy(&output.stderr));
         let (words, rest) = output.stdout.as_chunks::<8>();
@@ -71,18 +67,6 @@ impl Program {
         assert!(raw.complete);
         let located = locate::located(&raw, &[]);
         ProgramOutput { _folder: self.folder, program, raw, located }
-    }
-}
-
-/// A compiled file.
-pub(crate) struct Compiled {
-    _folder: tempfile::TempDir,
-    path: PathBuf,
-}
-
-impl Compiled {
-    pub(crate) fn to_str(&self) -> Option<&str> {
-        self.path.to_str()
     }
 }
 
@@ -112,7 +96,7 @@ impl ProgramOutput {
     /// The file address of a symbol.
     pub(crate) fn address_of(&self, name: &str) -> u64 {
         let data = std::fs::read(&self.program).expect("the program");
-        let file = object::File::parse(&*data).expect("an ELF file");
+        let file = ElfBytes::parse(&data).expect("an ELF file");
         let found = file.symbols().find(|symbol| symbol.name() == Ok(name)).expect(name);
         found.address()
     }

@@ -171,7 +171,8 @@ fn what_compilers_leave_out_is_found_elsewhere_or_not_at_all() {
 #[test]
 fn runtime_frames_are_attributed_to_the_call_site() {
     let flags = ["-O2", "-shared", "-fPIC", "-Wl,-soname,librelive_preload.so"];
-    let library = Program::new("ours.c").flags(&flags).compile("librelive_preload.so");
+    let ours = Program::new("ours.c").flags(&flags);
+    let library = ours.compile("librelive_preload.so");
     let path = library.to_str().expect("a path");
     let (folder, _) = path.rsplit_once('/').expect("a folder");
     let output = Program::new("user.c").flags(&["-O2", path, &format!("-Wl,-rpath,{folder}")]).run();

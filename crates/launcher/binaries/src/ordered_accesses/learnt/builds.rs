@@ -11,12 +11,11 @@
 
 use iced_x86::{Decoder, DecoderOptions, Instruction, InstructionInfoFactory, OpAccess, Register, UsedMemory};
 use object::{Object, ObjectSegment, ObjectSymbol, SymbolKind};
-use relive_trace::accesses::{HEAD_BYTES, key};
+use relive_debuginfo::names::ElfBytes;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::fmt::Write;
-use std::fs::{self, File};
-use std::io::Read;
+use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
@@ -58,19 +57,10 @@ pub(super) fn with_code<T>(path: &Path, use_it: impl FnOnce(&Code<'_>) -> T) -> 
     Code::parse(&fs::read(path).ok()?).as_ref().map(use_it)
 }
 
-/// Computes the key of the file at `path` from its size and first bytes.
-pub(super) fn key_of(path: &Path) -> Option<u64> {
-    let file = File::open(path).ok()?;
-    let size = file.metadata().ok()?.len();
-    let mut head = Vec::new();
-    file.take(HEAD_BYTES as u64).read_to_end(&mut head).ok()?;
-    Some(key(size, &head))
-}
-
 impl<'a> Code<'a> {
     /// Returns `None` if `bytes` is not an object file with function symbols.
     fn parse(bytes: &'a [u8]) -> Option<Self> {
-        let file = object::File::parse(bytes).ok()?;
+        let file = ElfBytes::parse(bytes).ok()?;
         let segments = file.segments().map(|segment| {
             let (from, size) = segment.file_range();
             (from..from.saturating_add(size), segment.address())

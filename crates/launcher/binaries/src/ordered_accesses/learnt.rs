@@ -4,9 +4,15 @@
 //! Which files a program will load is unknown before it runs, especially for a script. So a recording gets the accesses
 //! of all files, even files that do not exist, because the program may create them. For a file that has been rebuilt,
 //! it also gets the matches in the new build. The cache may be deleted; `--learn` then finds the accesses again.
+//!
+//! Frozen: kept because `--learn`, `--learnt` and their files are released. Declared atomics and the serial level need no
+//! learning. It gets fixes only.
+
+mod builds;
 
 use super::OrderedAccesses;
-use super::builds::{self, AccessSignature};
+use super::cache::{self, key_of, newest};
+use builds::AccessSignature;
 use relive_processes::binary_id;
 use relive_processes::launch::Runtime;
 use serde::{Deserialize, Serialize};
@@ -16,10 +22,6 @@ use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
-
-/// The most lists kept in the cache. The most recently modified ones remain.
-const CACHED_LISTS_MAX: usize = 512;
 
 /// Where the access lists are stored.
 #[derive(Clone, Debug)]
@@ -89,7 +91,7 @@ impl Module {
 
     /// Whether the file at `path` is still this build.
     fn is_current_build(&self) -> bool {
-        self.path.as_ref().is_some_and(|path| builds::key_of(path) == self.key())
+        self.path.as_ref().is_some_and(|path| key_of(path) == self.key())
     }
 
     /// Whether `other` is a different build of the same file.
@@ -128,7 +130,7 @@ impl AccessLists {
             let Some(key) = module.key() else { continue };
             known.accesses.add(module.words());
             for path in there.of(module) {
-                match builds::key_of(&path) {
+                match key_of(&path) {
                     Some(now) if now == key => known.accesses.set_path(key, &path),
                     Some(now) => others.entry(path).or_insert((now, Vec::new())).1.push(module),
                     None => {}
@@ -256,7 +258,7 @@ fn add(module: &mut Module, key: u64, path: Option<&Path>, offsets: &[u64]) -> u
     let path = path.or(module.path.as_deref()).map(Path::to_owned);
     let names = path
         .as_ref()
-        .filter(|path| builds::key_of(path) == Some(key))
+        .filter(|path| key_of(path) == Some(key))
         .and_then(|path| builds::with_code(path, |code| new.iter().map(|&at| code.name(at)).collect::<Vec<_>>()));
     let names = names.unwrap_or_else(|| vec![None; new.len()]);
     let count = new.len();
@@ -272,40 +274,14 @@ fn cached(folder: &Path) -> Vec<Module> {
     newest(folder, "learnt-").iter().filter_map(|path| serde_json::from_slice(&fs::read(path).ok()?).ok()).collect()
 }
 
-/// Returns the JSON files whose names start with `prefix`, most recently modified first. Deletes those beyond
-/// `CACHED_LISTS_MAX`.
-pub(super) fn newest(folder: &Path, prefix: &str) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let mut files: Vec<(SystemTime, PathBuf)> = entries
-        .filter(|entry| {
-            let name = entry.file_name();
-            name.as_bytes().starts_with(prefix.as_bytes()) && name.as_bytes().ends_with(b".json")
-        })
-        .filter_map(|entry| Some((entry.metadata().ok()?.modified().ok()?, entry.path())))
-        .collect();
-    files.sort_unstable_by(|one, other| other.cmp(one));
-    for (_, path) in files.drain(files.len().min(CACHED_LISTS_MAX)..) {
-        let _ = fs::remove_file(path);
-    }
-    files.into_iter().map(|(_, path)| path).collect()
-}
-
-/// Writes `content` as JSON and renames it into place, so a concurrent reader sees either the old or the new file.
-pub(super) fn write(path: &Path, content: &impl Serialize) -> Result<(), ListError> {
-    let fail = |cause| ListError::System { path: path.to_owned(), cause };
-    let mut text = serde_json::to_vec_pretty(content).map_err(|cause| fail(cause.into()))?;
-    text.push(b'\n');
-    let part = path.with_extension(format!("part{}", std::process::id()));
-    // The user chooses the folder. What another user has put there under this name must not be written to.
-    let _ = fs::remove_file(&part);
-    let written = fs::File::create_new(&part).and_then(|mut file| std::io::Write::write_all(&mut file, &text));
-    written.and_then(|()| fs::rename(&part, path)).map_err(fail)
+fn write(path: &Path, content: &impl Serialize) -> Result<(), ListError> {
+    cache::write(path, content).map_err(|cause| ListError::System { path: path.to_owned(), cause })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::builds::key_of;
-    use super::{AccessLists, CACHED_LISTS_MAX, ListError, OrderedAccesses, stem};
+    use super::cache::{CACHED_LISTS_MAX, key_of};
+    use super::{AccessLists, ListError, OrderedAccesses, stem};
     use std::fs;
     use std::path::{Path, PathBuf};
 

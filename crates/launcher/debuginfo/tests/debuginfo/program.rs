@@ -1,9 +1,9 @@
-//! The C program that these tests compile, and its module in a simulated process.
+//! The C program that these tests and those of `relive-race-reports` compile, and its module in a simulated process.
 //!
 //! The tests refer to line numbers of the source, so lines must not move.
 
 use object::{Object, ObjectSymbol};
-use relive_debuginfo::names::Symbols;
+use relive_debuginfo::names::{ElfBytes, Symbols};
 use relive_debuginfo::stacks::RawModule;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -75,7 +75,7 @@ impl Program {
 
     pub(crate) fn build_id(&self) -> Vec<u8> {
         let data = std::fs::read(&self.path).expect("the program");
-        let file = object::File::parse(&*data).expect("an ELF file");
+        let file = ElfBytes::parse(&data).expect("an ELF file");
         file.build_id().expect("notes").expect("a build id").to_vec()
     }
 
@@ -100,13 +100,9 @@ impl Program {
     /// Address and size of a symbol; read before anything is stripped.
     pub(crate) fn symbol(&self, prefix: &str) -> (u64, u64) {
         let data = std::fs::read(&self.path).expect("the program");
-        let file = object::File::parse(&*data).expect("an ELF file");
-        let named = |symbol: &object::Symbol<'_, '_>| {
-            symbol
-                .name()
-                .is_ok_and(|name| name == prefix || name.strip_prefix(prefix).is_some_and(|rest| rest.starts_with('.')))
-        };
-        let found = file.symbols().find(named).expect(prefix);
+        let file = ElfBytes::parse(&data).expect("an ELF file");
+        let is_named = |name: &str| name.split('.').next() == Some(prefix);
+        let found = file.symbols().find(|symbol| symbol.name().is_ok_and(is_named)).expect(prefix);
         (BIAS + found.address(), found.size())
     }
 }

@@ -1,9 +1,6 @@
 //! Tests which accesses of a C program the type analysis finds, at each optimisation level. It runs the installed
 //! compilers, to get realistic debug information.
 
-#[macro_use]
-extern crate relive_testing;
-
 use relive_debuginfo::names::DebugInfo;
 use relive_testing::needs;
 use std::collections::BTreeSet;
@@ -15,7 +12,7 @@ const SOURCE: &str = include_str!("typed.c");
 /// Compiles the source with `compiler`, and returns the lines on which a shared access is found.
 fn shared_lines(compiler: &str, flags: &[&str]) -> BTreeSet<usize> {
     let folder = tempfile::tempdir().unwrap();
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/typed.c");
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/debuginfo/typed.c");
     let library: PathBuf = folder.path().join("typed.so");
     let mut command = Command::new(compiler);
     let status = command.args(["-g", "-shared"]).args(flags).arg("-o").arg(&library).arg(source).status();
@@ -54,5 +51,3 @@ fn of_clang() {
         check("clang", &[level, "-fPIC"]);
     }
 }
-
-main!();

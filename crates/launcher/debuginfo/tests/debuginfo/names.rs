@@ -1,9 +1,6 @@
 //! Tests symbolization on a C program that is compiled here: functions, inlined frames and members of variables.
 
-mod program;
-mod report;
-
-use program::{BIAS, Program, run};
+use crate::program::{BIAS, Program, run};
 use relive_debuginfo::names::{Frame, Symbols};
 use relive_debuginfo::stacks::{RawModule, RawStack};
 use std::path::PathBuf;

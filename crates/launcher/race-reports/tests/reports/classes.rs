@@ -1,12 +1,11 @@
-//! Tests the classes of the instructions that the installed compilers produce. In the programs next to this file, a
+//! Tests the classes of the instructions that the installed compilers produce. In the programs in `classes/`, a
 //! function's name starts with the class of its access.
 
-#[macro_use]
-extern crate relive_testing;
-
 use iced_x86::{Mnemonic, OpKind, Register};
-use object::{Object, ObjectSymbol, SymbolKind};
+use object::read::elf::ElfSymbol64;
+use object::{LittleEndian, Object, ObjectSymbol, SymbolKind};
 use relive_debuginfo::code::CodeFile;
+use relive_debuginfo::names::ElfBytes;
 use relive_debuginfo::stacks::RawModule;
 use relive_race_reports::Options;
 use relive_race_reports::classify::{Class, Classifier};
@@ -15,7 +14,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// The instructions that access memory outside the stack, in a function and the library functions that it calls.
-fn accesses(file: &object::File<'_>, code: &CodeFile, function: &object::Symbol<'_, '_>) -> Vec<u64> {
+fn accesses(file: &ElfBytes<'_>, code: &CodeFile, function: &ElfSymbol64<'_, '_, LittleEndian>) -> Vec<u64> {
     let mut found = Vec::new();
     let mut address = function.address();
     while address < function.address() + function.size() {
@@ -42,12 +41,12 @@ fn accesses(file: &object::File<'_>, code: &CodeFile, function: &object::Symbol<
 fn check(build: &str, source: &str, relaxed: &Class) {
     let folder = tempfile::tempdir().unwrap();
     let program = folder.path().join("program");
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/classes").join(source);
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/reports/classes").join(source);
     let (compiler, flags) = build.split_once(' ').unwrap();
     let status = Command::new(compiler).args(flags.split(' ')).arg("-o").arg(&program).arg(source).status();
     assert!(status.unwrap().success(), "{build}");
     let bytes = std::fs::read(&program).unwrap();
-    let file = object::File::parse(&*bytes).unwrap();
+    let file = ElfBytes::parse(&bytes).unwrap();
     let code = CodeFile::open(&program).unwrap();
     let options = Options::default();
     let module = RawModule { file: program.display().to_string(), end: 1 << 32, ..RawModule::default() };
@@ -96,5 +95,3 @@ fn of_rustc() {
         check(&format!("{rustc} {debug}"), "atomics.rs", &Class::Ordering);
     }
 }
-
-main!();
