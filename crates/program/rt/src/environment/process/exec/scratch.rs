@@ -51,7 +51,10 @@ impl Scratch {
         let number = &digits[at..];
         self.options[..random.len()].copy_from_slice(random);
         self.options[random.len()..][..number.len()].copy_from_slice(number);
-        self.options[random.len() + number.len()] = if is_replay { b'r' } else { 0 };
+        if is_replay {
+            // `number` ends with a NUL.
+            self.options[random.len() + number.len() - 1..][..2].copy_from_slice(b"r\0");
+        }
     }
 }
 
@@ -189,5 +192,15 @@ mod tests {
         let mut into = [0; PATH_MAX];
         assert!(read_text(c"/a/b".as_ptr().addr(), &mut into).is_some() && text(&into) == c"/a/b");
         assert!(read_text(8, &mut into).is_none());
+    }
+
+    #[test]
+    fn the_starter_learns_that_an_image_belongs_to_a_replay() {
+        // SAFETY: it has only bytes and integers, and the runtime too gets it as zeroed memory.
+        let mut scratch: super::Scratch = unsafe { core::mem::zeroed() };
+        for (stack, is_replay, expected) in [(81920, true, c"ab81920r"), (0, true, c"ab0r"), (7, false, c"ab7")] {
+            scratch.write_options(c"ab", stack, is_replay);
+            assert_eq!(core::ffi::CStr::from_bytes_until_nul(&scratch.options), Ok(expected));
+        }
     }
 }
