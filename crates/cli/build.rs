@@ -14,33 +14,8 @@ use std::hash::Hasher;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The sources of the embedded files, relative to the workspace root.
-const SOURCES: &[&str] = &[
-    "Cargo.toml",
-    "Cargo.lock",
-    "crates/program/fronts/preload",
-    "crates/program/fronts/start",
-    "crates/program/fronts/library",
-    "crates/program/rt",
-    "crates/program/rt-mpi",
-    "crates/program/rt-eventlog",
-    "crates/program/rt-races",
-    "crates/shared/sys",
-    "crates/shared/patch",
-    "crates/shared/order",
-    "crates/launcher/libc-table",
-    "crates/shared/syscall-table",
-    "crates/shared/mpi-table",
-    "crates/program/heap",
-    "crates/program/strategy",
-    "crates/program/dbi",
-    "crates/program/happens-before",
-    "crates/program/accesses",
-    "crates/shared/trace",
-    "crates/interface",
-    "crates/tape",
-    "crates/shared/eventlog",
-];
+/// The crates of the embedded files, and folders of such crates, relative to the workspace root.
+const SOURCES: &[&str] = &["crates/program", "crates/shared", "crates/interface", "crates/tape"];
 /// Environment variables of the outer cargo that the nested cargo must not inherit: a coverage or sanitizer build of
 /// relive must not instrument the runtime, and clippy must not check it.
 const OUTER_ONLY: &[&str] = &[
@@ -93,19 +68,17 @@ const PARTS: &[Part] = &[
 
 fn main() {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    for source in SOURCES {
+    for source in SOURCES.iter().chain(&["Cargo.toml", "Cargo.lock"]) {
         watch(&workspace.join(source));
     }
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
     write_commit(&workspace, &out.join("commit"));
     // A build with debug information is large anyway, and should be quick.
     let wants_small = env::var("DEBUG").is_ok_and(|level| ["false", "0", "none"].contains(&level.as_str()));
+    let built = build(&workspace, &shared(&out));
     for part in PARTS {
         println!("cargo:rerun-if-env-changed={}", part.prebuilt_variable);
-        let file = match env::var_os(part.prebuilt_variable) {
-            Some(finished) => PathBuf::from(finished),
-            None => build(&workspace, &shared(&out), part),
-        };
+        let file = env::var_os(part.prebuilt_variable).map_or_else(|| built.join(part.built), PathBuf::from);
         let embedded = out.join(part.built);
         if !(wants_small && copy_compressed(&file, &embedded)) {
             write(&embedded, &read(&file));
@@ -143,16 +116,14 @@ fn copy_compressed(file: &Path, copy: &Path) -> bool {
     compressed
 }
 
+/// Makes cargo run this script again when a file in `source` changes, unless it is an integration test or an example.
 fn watch(source: &Path) {
-    if source.is_dir() {
-        for part in ["src", "Cargo.toml", "build.rs", "start.ld"] {
-            let part = source.join(part);
-            if part.exists() {
-                println!("cargo:rerun-if-changed={}", part.display());
-            }
-        }
-    } else if source.exists() {
+    if source.is_file() || source.ends_with("src") {
         println!("cargo:rerun-if-changed={}", source.display());
+    } else if !source.ends_with("tests") && !source.ends_with("examples") {
+        for entry in fs::read_dir(source).into_iter().flatten().flatten() {
+            watch(&entry.path());
+        }
     }
 }
 
@@ -163,17 +134,23 @@ fn shared(out: &Path) -> PathBuf {
     out.ancestors().nth(4).map_or_else(|| out.join("runtime"), |target| target.join("embedded"))
 }
 
-fn build(workspace: &Path, target: &Path, part: &Part) -> PathBuf {
+/// Builds the parts that are not prebuilt, and returns their folder.
+fn build(workspace: &Path, target: &Path) -> PathBuf {
+    let wanted = PARTS.iter().filter(|part| env::var_os(part.prebuilt_variable).is_none());
+    let packages: Vec<&str> = wanted.flat_map(|part| ["--package", part.package]).collect();
+    if packages.is_empty() {
+        return PathBuf::new();
+    }
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["build", "--package", part.package, "--profile", "runtime"]);
+    cargo.args(["build", "--profile", "runtime"]).args(packages);
     cargo.arg("--manifest-path").arg(workspace.join("Cargo.toml"));
     cargo.arg("--target-dir").arg(target);
     for name in OUTER_ONLY {
         cargo.env_remove(name);
     }
-    let status = cargo.status().unwrap_or_else(|e| panic!("cannot start cargo for {}: {e}", part.package));
-    assert!(status.success(), "building {} failed: {status}", part.package);
-    target.join("runtime").join(part.built)
+    let status = cargo.status().unwrap_or_else(|e| panic!("cannot start cargo for the runtimes: {e}"));
+    assert!(status.success(), "building the runtimes failed: {status}");
+    target.join("runtime")
 }
 
 /// Writes the commit's name to `file`, for the `version` module. It is a file because `cargo run` and `cargo test`

@@ -35,7 +35,7 @@ pub(super) fn run(
     folder: &Path,
     target: &Path,
 ) -> Result<(), Box<dyn Error>> {
-    let mut build = run::cargo(&["build", "--quiet", "--release", "--examples"]);
+    let mut build = run::cargo(&["build", "--quiet", "--profile=bench", "--examples"]);
     run::step(build.args(["--package", "relive-sync", "--package", "relive-rpc"]))?;
     let bench = Bench { paths, options, examples: &target.join("release/examples") };
     let (mut rows, mut failures) = (Vec::new(), Vec::new());

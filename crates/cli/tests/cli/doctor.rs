@@ -3,11 +3,11 @@
 //! The programs are compiled during the test, because `doctor` inspects what this machine's compiler and linker
 //! produce. Details that depend on the toolchain are not compared.
 
-use assert_cmd::Command;
 use relive_testing::needs;
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 struct BuildDir {
     folder: tempfile::TempDir,
@@ -24,14 +24,14 @@ impl BuildDir {
         fs::write(&file, source).expect("a source file");
         let mut command = Command::new(compiler);
         command.arg("-O1").arg("-o").arg(&program).arg(&file).args(flags);
-        command.assert().success();
+        assert!(command.status().unwrap().success(), "{command:?}");
         program
     }
 }
 
 /// Runs `relive doctor --json` on `program`. Returns the exit status and the report.
 fn doctor(program: &Path) -> (i32, Value) {
-    let mut command = Command::cargo_bin("relive").expect("the binary");
+    let mut command = Command::new(crate::RELIVE);
     let output = command.args(["doctor", "--json"]).arg(program).output().expect("relive starts");
     assert!(output.stderr.is_empty(), "{}", String::from_utf8_lossy(&output.stderr));
     (output.status.code().expect("no signal"), serde_json::from_slice(&output.stdout).expect("JSON"))
@@ -161,7 +161,7 @@ fn doctor_and_record_reject_another_architecture_with_the_same_error() {
     content[4] = 1;
     fs::write(&program, content).expect("the program");
     for command in ["doctor", "record"] {
-        let mut relive = Command::cargo_bin("relive").expect("the binary");
+        let mut relive = Command::new(crate::RELIVE);
         let output = relive.arg(command).arg(&program).output().expect("relive starts");
         let line = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(line.contains(": it is not a 64-bit x86 program; build it for x86-64"), "{line}");
@@ -175,7 +175,7 @@ fn a_path_that_is_not_a_program_gives_a_one_line_error() {
     let text = folder.path().join("text");
     fs::write(&text, "hello").expect("a file");
     for name in [text.as_path(), Path::new("relive-no-such-program")] {
-        let mut command = Command::cargo_bin("relive").expect("the binary");
+        let mut command = Command::new(crate::RELIVE);
         let output = command.arg("doctor").arg(name).output().expect("relive starts");
         let line = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!((output.status.code(), line.lines().count()), (Some(125), 1), "{line}");

@@ -2,11 +2,11 @@
 
 mod fixture;
 
-use assert_cmd::Command;
 use insta::assert_snapshot;
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// A temporary trace store, either empty or with the one trace `demo-1`.
 struct Store {
@@ -48,7 +48,7 @@ impl Store {
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::cargo_bin("relive").expect("the binary");
+        let mut command = Command::new(crate::RELIVE);
         command.args(arguments).env("RELIVE_TRACE_DIR", self.root());
         for name in ["NO_COLOR", "CLICOLOR", "CLICOLOR_FORCE"] {
             command.env_remove(name);
@@ -218,7 +218,7 @@ fn dump_as_json_says_the_same() {
 #[test]
 fn a_reader_that_stops_early_is_no_error() {
     let store = Store::with_fixture();
-    let mut child = std::process::Command::new(assert_cmd::cargo::cargo_bin("relive"))
+    let mut child = Command::new(crate::RELIVE)
         .args(["dump", "demo-1"])
         .env("RELIVE_TRACE_DIR", store.root())
         .stdout(std::process::Stdio::piped())

@@ -8,6 +8,7 @@ mod kernel_rules;
 use relive_testing::site::Site;
 use relive_testing::timed::Ended;
 use relive_testing::{long, needs};
+use relive_trace::manifest::{Manifest, SyscallLevel};
 
 /// A site in which `compiler` has built `guest` as `./p`.
 fn built(compiler: &str, guest: &str) -> Site {
@@ -51,6 +52,17 @@ fn back_after(commands: &[&str]) -> String {
     needs::GDB.require();
     let options: Vec<_> = commands.iter().map(|command| format!("--gdb-command \"{command}\"")).collect();
     format!("relive replay t --gdb --gdb-batch {} --gdb-command reverse-continue", options.join(" "))
+}
+
+/// The changed manifest stands for a release whose rules chose this level for these programs.
+#[test]
+fn a_replay_takes_the_level_from_the_trace() {
+    let site = Site::new();
+    let recorded = site.run("relive record --level syscall -o t sh -c 'date +%N; echo $$'").expect_code(0);
+    let mut manifest = Manifest::read(&site.path("t")).unwrap();
+    manifest.syscall_level = SyscallLevel::IfNeeded;
+    manifest.write(&site.path("t")).unwrap();
+    assert_eq!(site.run("relive replay t").expect_code(0).text(), recorded.text());
 }
 
 #[test(full)]

@@ -243,7 +243,7 @@ impl Detector {
                 replayed.events,
                 self.replayer.recording().events()
             );
-            replayed.gaps.push(RawUnobserved { what, count: 1 });
+            replayed.gaps.push((what, 1));
         }
         Ok(replayed)
     }

@@ -29,6 +29,7 @@ use relive_checkpoints::note::Note;
 use relive_checkpoints::race_stops::RaceStops;
 use relive_checkpoints::timeline::{INTERVAL, Settings, Timeline};
 use relive_debuginfo::locate::FileUnwinder;
+use relive_debuginfo::names::ElfBytes;
 use relive_processes::launch::gdb::{Debugger, add_commands};
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::{Outcome, SupervisedChild, Woken};
@@ -181,7 +182,7 @@ fn gdb_command(folder: &Path, script: &str) -> io::Result<(Command, Listener)> {
 
 fn has_debug_info(program: &Path) -> bool {
     let bytes = fs::read(program).unwrap_or_default();
-    object::File::parse(&*bytes).is_ok_and(|file| file.has_debug_symbols())
+    ElfBytes::parse(&*bytes).is_ok_and(|file| file.has_debug_symbols())
 }
 
 fn serve_one<'a>(

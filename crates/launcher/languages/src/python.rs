@@ -7,7 +7,8 @@ mod waits;
 use crate::process::{NativeThread, Process};
 use crate::{LogicalThread, Unreadable};
 use layout::Layout;
-use object::{Object, ObjectSymbol, ReadCache};
+use object::read::elf::ElfFile64;
+use object::{LittleEndian, Object, ObjectSymbol, ReadCache};
 use relive_debuginfo::names::Frame;
 use relive_debuginfo::stacks::RawModule;
 use std::fs::File;
@@ -44,7 +45,7 @@ struct Call {
 
 fn exported(path: &Path, name: &str) -> Option<Range<u64>> {
     let contents = ReadCache::new(File::open(path).ok()?);
-    let file = object::File::parse(&contents).ok()?;
+    let file = ElfFile64::<LittleEndian, _>::parse(&contents).ok()?;
     // Only data is wanted, and reading a name takes system calls.
     let mut data = file.dynamic_symbols().filter(|it| it.is_definition() && it.kind() == object::SymbolKind::Data);
     data.find(|it| it.name() == Ok(name)).map(|it| it.address()..it.address().saturating_add(it.size()))

@@ -11,7 +11,6 @@ use relive_control_block::fd_server::FdServer;
 use relive_processes::launch::Runtime;
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::SupervisedChild;
-use relive_race_reports::raw::RawUnobserved;
 use relive_store::data_file::Series;
 use relive_store::file_store::copies;
 use relive_store::packed::Packed;
@@ -135,7 +134,7 @@ pub struct Replayed {
     /// After [`Replayer::driven`]: the number of context switches, and a checksum of their positions.
     pub switches: (u64, u64),
     /// What an analysis of this replay has not seen: programs that were not recorded, and what timeouts cut off.
-    pub gaps: Vec<RawUnobserved>,
+    pub gaps: Vec<(String, u64)>,
     /// Whether a process has not taken its snapshot for [`Instrument::cut`].
     lacks_snapshot: bool,
 }

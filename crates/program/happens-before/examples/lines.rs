@@ -1,6 +1,6 @@
 //! Benchmarks `History` in nanoseconds per cache line, for several typical memory access patterns.
 //!
-//! `cargo run --release -p relive-happens-before --example lines`
+//! `cargo run --profile=bench -p relive-happens-before --example lines`
 
 use relive_happens_before::history::{Cell, Host, Memory, STATE_WORDS, Slot};
 use relive_happens_before::{Clocks, History, Line};

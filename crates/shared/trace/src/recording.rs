@@ -239,7 +239,7 @@ impl Recording {
         let Some(process) = self.process(index) else { return false };
         let has_ended = matches!(process.end, End::Exited { .. } | End::Executed { .. });
         let has_run = self.thread(process.main_thread).is_some_and(|it| it.events > 0 || !it.schedule.is_empty());
-        (has_ended || has_run) && !self.is_at_syscall_level(index)
+        (has_ended || has_run) && !self.is_at_syscall_level(index) && !self.has_dropped_schedules
     }
 
     /// Forgets the context switches. What remains is what the sync level would have recorded of the same run.

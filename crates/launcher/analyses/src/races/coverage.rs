@@ -41,15 +41,15 @@ pub fn broken_off(recording: &Recording) -> Option<BrokenOff> {
 }
 
 /// Adds what the passes have not seen, each once. The analysis is then incomplete.
-pub(super) fn add_gaps(found: &mut RawReport, gaps: impl Iterator<Item = RawUnobserved>) {
+pub(super) fn add_gaps(found: &mut RawReport, gaps: impl Iterator<Item = (String, u64)>) {
     // The threads of a replay that has diverged cannot finish, and the report says so.
     if found.diverged.is_some() {
         return;
     }
-    for gap in gaps {
+    for (what, count) in gaps {
         found.complete = false;
-        if found.unobserved.iter().all(|known| known.what != gap.what) {
-            found.unobserved.push(gap);
+        if found.unobserved.iter().all(|known| known.what != what) {
+            found.unobserved.push(RawUnobserved { what, count });
         }
     }
 }

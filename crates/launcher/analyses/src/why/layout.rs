@@ -1,7 +1,8 @@
 //! The mappings and modules of the replayed process at one moment.
 
 use iced_x86::Register;
-use object::{Object, ObjectSymbol, ReadCache};
+use object::read::elf::ElfFile64;
+use object::{LittleEndian, Object, ObjectSymbol, ReadCache};
 use relive_checkpoints::inspector::Step;
 use relive_checkpoints::operands::Slot;
 use relive_debuginfo::locate::Unwinder;
@@ -61,7 +62,7 @@ impl Layout {
         let read = || {
             let module = self.unwinder.module(address)?;
             let contents = ReadCache::new(File::open(&module.file).ok()?);
-            let file = object::File::parse(&contents).ok()?;
+            let file = ElfFile64::<LittleEndian, _>::parse(&contents).ok()?;
             let defined = file.symbols().chain(file.dynamic_symbols()).filter(ObjectSymbol::is_definition);
             let named = defined.filter_map(|it| Some((it.name().ok()?, it.address().wrapping_add(module.bias))));
             Some(named.filter(|(name, _)| is_wanted(name)).map(|(name, at)| (name.to_owned(), at)).collect())

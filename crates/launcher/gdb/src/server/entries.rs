@@ -6,6 +6,7 @@
 use iced_x86::{Code, Decoder, DecoderOptions, Instruction};
 use object::{Object, ObjectSymbol, SymbolKind};
 use relive_checkpoints::memory::Memory;
+use relive_debuginfo::names::ElfBytes;
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -31,7 +32,7 @@ pub(super) struct Exports(BTreeMap<PathBuf, Vec<(u64, String)>>);
 
 fn exported(path: &Path) -> Vec<(u64, String)> {
     let bytes = std::fs::read(path).unwrap_or_default();
-    let Ok(file) = object::File::parse(&*bytes) else { return Vec::new() };
+    let Ok(file) = ElfBytes::parse(&*bytes) else { return Vec::new() };
     let functions = file.dynamic_symbols().filter(|symbol| symbol.is_definition() && symbol.kind() == SymbolKind::Text);
     functions.filter_map(|symbol| Some((symbol.address(), symbol.name().ok()?.to_owned()))).collect()
 }

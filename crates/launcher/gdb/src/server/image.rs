@@ -9,6 +9,7 @@ use object::{Object, ObjectSection};
 use relive_checkpoints::auxv::{AT_PHDR, value_of};
 use relive_checkpoints::link_map::{self, Entry};
 use relive_checkpoints::memory::Memory;
+use relive_debuginfo::names::ElfBytes;
 use std::fmt::Write as _;
 use std::io;
 use std::ops::Range;
@@ -42,7 +43,7 @@ pub(super) fn library_list(memory: &Memory, auxv: &[[u64; 2]], runtime: &Range<u
 pub(super) fn stand_in(library: &[u8]) -> io::Result<Vec<u8>> {
     const HEADER_BYTES: u64 = 64;
     const NAMES: &[u8] = b"\0.text\0.eh_frame\0.shstrtab\0";
-    let file = object::File::parse(library).map_err(io::Error::other)?;
+    let file = ElfBytes::parse(library).map_err(io::Error::other)?;
     let section =
         |name| file.section_by_name(name).ok_or_else(|| io::Error::other(format!("the runtime has no {name}")));
     let (text, eh_frame) = (section(".text")?, section(".eh_frame")?);

@@ -5,6 +5,7 @@
 
 use object::{Object, ObjectSection, ObjectSymbol};
 use relive_checkpoints::memory::Memory;
+use relive_debuginfo::names::ElfBytes;
 use std::path::Path;
 
 /// The size of an entry of the vector. The entry before the first holds their number.
@@ -47,7 +48,7 @@ impl Query {
 /// The offset of `l_tls_modid`. It is the last of three 32-bit numbers that describe the field to `libthread_db`.
 fn module_number_offset(libc: &Path) -> Option<u64> {
     let bytes = std::fs::read(libc).ok()?;
-    let file = object::File::parse(&*bytes).ok()?;
+    let file = ElfBytes::parse(&*bytes).ok()?;
     let symbol = file.dynamic_symbols().find(|symbol| symbol.name() == Ok("_thread_db_link_map_l_tls_modid"))?;
     let offset = file.section_by_index(symbol.section_index()?).ok()?.data_range(symbol.address() + 8, 4).ok()??;
     Some(u32::from_le_bytes(offset.try_into().ok()?).into())

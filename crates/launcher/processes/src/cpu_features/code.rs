@@ -3,13 +3,14 @@
 use iced_x86::{CpuidFeature, Decoder, DecoderOptions, Instruction};
 use object::elf::PF_X;
 use object::{Object, ObjectSegment, SegmentFlags};
+use relive_debuginfo::names::ElfBytes;
 use relive_patch::analysis::decode;
 use relive_patch::analysis::functions::{CodeAnalysis, Found};
 
 /// Those of `wanted` that the ELF file `bytes` has instructions of. Any other file has none.
 pub(super) fn sets_in(bytes: &[u8], wanted: &[CpuidFeature]) -> Vec<CpuidFeature> {
     let mut found = Vec::new();
-    let Ok(elf) = object::File::parse(bytes) else { return found };
+    let Ok(elf) = ElfBytes::parse(bytes) else { return found };
     let mut known = CodeAnalysis::in_bytes(bytes);
     let mut instruction = Instruction::default();
     for segment in elf.segments() {

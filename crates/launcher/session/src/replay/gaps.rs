@@ -2,12 +2,11 @@
 
 use crate::record::hidden_warnings;
 use relive_control_block::control_block::ControlBlock;
-use relive_race_reports::raw::RawUnobserved;
 use relive_trace::manifest::Manifest;
 use std::collections::BTreeMap;
 
 /// What the race detector cannot have seen in the replay that used `shared`.
-pub(super) fn of(shared: &ControlBlock) -> Vec<RawUnobserved> {
+pub(super) fn of(shared: &ControlBlock) -> Vec<(String, u64)> {
     let mut gaps = BTreeMap::new();
     for program in hidden_warnings(shared) {
         *gaps.entry(program).or_insert(0) += 1;
@@ -15,7 +14,7 @@ pub(super) fn of(shared: &ControlBlock) -> Vec<RawUnobserved> {
     for (timeout, count) in shared.control().expiries.all().filter(|(timeout, _)| timeout.cuts_analysis()) {
         gaps.insert(format!("what followed when the wait for {} timed out", timeout.awaited()), count.into());
     }
-    gaps.into_iter().map(|(what, count)| RawUnobserved { what, count }).collect()
+    gaps.into_iter().collect()
 }
 
 /// Names the timeouts that expired in the recording and in the replay, as the end of a divergence's likely cause.
