@@ -1,333 +1,93 @@
 //! Which crate may depend on which, and under which licences. The rules read `cargo metadata`.
 
 use super::{Finding, Findings};
-use crate::run::{Failure, Outcome};
-use cargo_metadata::{DependencyKind, Metadata, Package};
+use crate::run::{self, Failure, Outcome};
+use cargo_metadata::{Dependency, DependencyKind, Metadata};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// What a crate of the workspace may use.
-struct Rule {
-    package: &'static str,
-    /// Crates of the workspace.
-    workspace: &'static [&'static str],
-    /// Crates from outside that are not optional; `None` where the choice is free.
-    outside: Option<&'static [&'static str]>,
+/// Where a crate's code runs. Its folder says so.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Group {
+    /// In the recorded process.
+    Program,
+    /// In the `relive` process.
+    Launcher,
+    /// In both.
+    Shared,
+    /// In users' own programs, which link it.
+    Published,
+    /// Only in tests and developer commands.
+    Development,
 }
 
-/// A crate that is not here is an error until it gets a rule.
-///
-/// Fronts and runtime never see the [`LAUNCHER`], and it never sees them: one
-/// side lives in the recorded process, the other starts it. `order`, `trace`'s
-/// encoder, the runtime and the preloaded library link nothing from outside,
-/// because whatever they link runs inside the recorded program. The translator
-/// runs there, too: of outside crates it has the decoder alone.
-const RULES: &[Rule] = &[
-    Rule { package: "relive-order", workspace: &[], outside: Some(&[]) },
-    Rule { package: "relive-spool", workspace: &[], outside: None },
-    Rule { package: "relive-trace", workspace: &["relive-order", "relive-spool", "relive-tape"], outside: Some(&[]) },
-    Rule { package: "relive-libc-table", workspace: &[], outside: Some(&[]) },
-    Rule { package: "relive-syscall-table", workspace: &[], outside: Some(&[]) },
-    Rule { package: "relive-mpi-table", workspace: &[], outside: Some(&[]) },
-    Rule { package: "relive-heap", workspace: &[], outside: Some(&[]) },
-    Rule { package: "relive-strategy", workspace: &[], outside: Some(&[]) },
-    // Only constants come from `linux-raw-sys`, so it adds no code to the recorded program.
-    Rule { package: "relive-sys", workspace: &[], outside: Some(&["linux-raw-sys"]) },
-    Rule { package: "relive-patch", workspace: &["relive-sys"], outside: Some(&[]) },
-    Rule { package: "relive-dbi", workspace: &["relive-sys"], outside: Some(&["iced-x86"]) },
-    Rule { package: "relive-happens-before", workspace: &["relive-order", "relive-sys"], outside: None },
-    Rule {
-        package: "relive-accesses",
-        workspace: &["relive-dbi", "relive-happens-before"],
-        outside: Some(&["iced-x86"]),
-    },
-    Rule { package: "relive-race-reports", workspace: &["relive-trace", "relive-sys", "relive-patch"], outside: None },
-    Rule { package: "relive-eventlog", workspace: &["relive-sys", "relive-tape"], outside: Some(&[]) },
-    Rule {
-        package: "relive-timeline",
-        workspace: &[
-            "relive-syscall-table",
-            "relive-eventlog",
-            "relive-race-reports",
-            "relive-languages",
-            "relive-interface",
-            "relive-mpi-table",
-            "relive-trace",
-        ],
-        outside: None,
-    },
-    Rule {
-        package: "relive-rt",
-        workspace: &[
-            "relive-syscall-table",
-            "relive-dbi",
-            "relive-heap",
-            "relive-order",
-            "relive-patch",
-            "relive-strategy",
-            "relive-sys",
-            "relive-trace",
-        ],
-        outside: Some(&[]),
-    },
-    Rule {
-        package: "relive-rt-races",
-        workspace: &[
-            "relive-accesses",
-            "relive-syscall-table",
-            "relive-dbi",
-            "relive-order",
-            "relive-patch",
-            "relive-happens-before",
-            "relive-rt",
-            "relive-sys",
-            "relive-trace",
-        ],
-        outside: Some(&[]),
-    },
-    Rule {
-        package: "relive-rt-eventlog",
-        workspace: &[
-            "relive-syscall-table",
-            "relive-dbi",
-            "relive-eventlog",
-            "relive-order",
-            "relive-patch",
-            "relive-rt",
-            "relive-sys",
-            "relive-trace",
-        ],
-        outside: Some(&["iced-x86"]),
-    },
-    Rule {
-        package: "relive-rt-mpi",
-        workspace: &[
-            "relive-eventlog",
-            "relive-mpi-table",
-            "relive-order",
-            "relive-patch",
-            "relive-rt",
-            "relive-rt-eventlog",
-            "relive-strategy",
-            "relive-sys",
-            "relive-trace",
-        ],
-        outside: Some(&[]),
-    },
-    Rule {
-        package: "relive-preload",
-        workspace: &[
-            "relive-order",
-            "relive-trace",
-            "relive-libc-table",
-            "relive-sys",
-            "relive-patch",
-            "relive-rt",
-            "relive-rt-eventlog",
-            "relive-rt-mpi",
-            "relive-rt-races",
-            "relive-interface",
-        ],
-        outside: Some(&[]),
-    },
-    Rule { package: "relive-interface", workspace: &[], outside: Some(&[]) },
-    Rule { package: "relive-tape", workspace: &[], outside: Some(&[]) },
-    Rule {
-        package: "relive-library",
-        workspace: &["relive-interface", "relive-tape", "relive-sys", "relive-eventlog"],
-        outside: Some(&[]),
-    },
-    // Users' programs link these two, so they must not pull in a runtime or the launcher.
-    Rule { package: "relive-sync", workspace: &["relive-interface"], outside: Some(&[]) },
-    Rule { package: "relive-rpc", workspace: &["relive-interface", "relive-sync", "relive-tape"], outside: None },
-    Rule {
-        package: "relive-start",
-        workspace: &["relive-order", "relive-trace", "relive-sys", "relive-patch"],
-        outside: Some(&[]),
-    },
-    Rule {
-        package: "relive-processes",
-        workspace: &["relive-trace", "relive-sys", "relive-patch", "relive-race-reports"],
-        outside: None,
-    },
-    Rule {
-        package: "relive-store",
-        workspace: &[
-            "relive-order",
-            "relive-trace",
-            "relive-mpi-table",
-            "relive-sys",
-            "relive-race-reports",
-            "relive-eventlog",
-            "relive-timeline",
-            "relive-processes",
-        ],
-        outside: None,
-    },
-    Rule {
-        package: "relive-binaries",
-        workspace: &[
-            "relive-trace",
-            "relive-libc-table",
-            "relive-sys",
-            "relive-patch",
-            "relive-race-reports",
-            "relive-processes",
-        ],
-        outside: None,
-    },
-    Rule {
-        package: "relive-control-block",
-        workspace: &[
-            "relive-trace",
-            "relive-sys",
-            "relive-patch",
-            "relive-race-reports",
-            "relive-processes",
-            "relive-store",
-            "relive-binaries",
-        ],
-        outside: None,
-    },
-    Rule {
-        package: "relive-session",
-        workspace: &[
-            "relive-order",
-            "relive-trace",
-            "relive-syscall-table",
-            "relive-mpi-table",
-            "relive-sys",
-            "relive-race-reports",
-            "relive-processes",
-            "relive-store",
-            "relive-binaries",
-            "relive-control-block",
-        ],
-        outside: None,
-    },
-    Rule {
-        package: "relive-checkpoints",
-        workspace: &[
-            "relive-trace",
-            "relive-sys",
-            "relive-race-reports",
-            "relive-processes",
-            "relive-store",
-            "relive-control-block",
-            "relive-session",
-        ],
-        outside: None,
-    },
-    Rule { package: "relive-languages", workspace: &["relive-race-reports"], outside: None },
-    Rule {
-        package: "relive-hunt",
-        workspace: &[
-            "relive-syscall-table",
-            "relive-languages",
-            "relive-sys",
-            "relive-trace",
-            "relive-race-reports",
-            "relive-timeline",
-            "relive-processes",
-            "relive-store",
-            "relive-session",
-            "relive-checkpoints",
-            "relive-analyses",
-            "relive-strategy",
-        ],
-        outside: None,
-    },
-    Rule {
-        package: "relive-analyses",
-        workspace: &[
-            "relive-languages",
-            "relive-sys",
-            "relive-order",
-            "relive-trace",
-            "relive-race-reports",
-            "relive-timeline",
-            "relive-processes",
-            "relive-store",
-            "relive-binaries",
-            "relive-session",
-            "relive-checkpoints",
-        ],
-        outside: None,
-    },
-    Rule {
-        package: "relive-gdb",
-        workspace: &[
-            "relive-timeline",
-            "relive-order",
-            "relive-trace",
-            "relive-sys",
-            "relive-race-reports",
-            "relive-processes",
-            "relive-store",
-            "relive-control-block",
-            "relive-session",
-            "relive-checkpoints",
-        ],
-        outside: None,
-    },
-    Rule {
-        package: "relive-library-session",
-        workspace: &["relive-trace", "relive-tape", "relive-processes", "relive-store", "relive-control-block"],
-        outside: None,
-    },
-    Rule {
-        package: "relive",
-        workspace: &[
-            "relive-order",
-            "relive-trace",
-            "relive-libc-table",
-            "relive-syscall-table",
-            "relive-sys",
-            "relive-processes",
-            "relive-store",
-            "relive-binaries",
-            "relive-control-block",
-            "relive-session",
-            "relive-checkpoints",
-            "relive-analyses",
-            "relive-hunt",
-            "relive-gdb",
-            "relive-library-session",
-            "relive-tape",
-            "relive-race-reports",
-            "relive-languages",
-            "relive-timeline",
-        ],
-        outside: None,
-    },
-    Rule { package: "relive-testing", workspace: &["relive-testing-macro"], outside: None },
-    Rule { package: "relive-testing-macro", workspace: &[], outside: Some(&[]) },
-    Rule { package: "xtask", workspace: &["relive-trace"], outside: None },
+/// Each folder of crates, with its crates from the lowest to the highest. A crate may use only those before it, and the
+/// launcher none of the program.
+const FOLDERS: &[(&str, Group, &str)] = &[
+    ("crates/", Group::Published, "interface tape sync rpc"),
+    ("crates/shared/", Group::Shared, "order syscall-table mpi-table trace sys eventlog patch"),
+    ("crates/program/", Group::Program, "heap strategy happens-before dbi accesses rt rt-races rt-eventlog rt-mpi"),
+    ("crates/program/fronts/", Group::Program, "start library preload"),
+    (
+        "crates/launcher/",
+        Group::Launcher,
+        "spool libc-table debuginfo processes languages race-reports timeline store binaries control-block \
+         library-session session checkpoints analyses hunt gdb",
+    ),
+    ("crates/", Group::Launcher, "cli"),
+    ("crates/dev/", Group::Development, "testing-macro testing"),
+    ("", Group::Development, "xtask"),
 ];
 
-/// The crates of the launcher, lowest first.
-const LAUNCHER: &[&str] = &[
-    "relive-processes",
-    "relive-store",
-    "relive-binaries",
-    "relive-control-block",
-    "relive-session",
-    "relive-checkpoints",
-    "relive-analyses",
-    "relive-hunt",
-    "relive-gdb",
-    "relive-library-session",
-    "relive",
+/// The only crates from outside that may run in a recorded process. None needs `std` or libc.
+const IN_PROGRAM: &[&str] = &["hashbrown", "iced-x86", "linux-raw-sys"];
+
+/// These crates must stay understandable alone, so they use only the listed ones.
+const INDEPENDENT: &[(&str, &[&str])] = &[
+    ("relive-order", &[]),
+    ("relive-heap", &[]),
+    ("relive-strategy", &[]),
+    ("relive-interface", &[]),
+    ("relive-tape", &[]),
+    ("relive-sync", &["relive-interface"]),
+    ("relive-sys", &["linux-raw-sys"]),
+    ("relive-patch", &["relive-sys"]),
+    ("relive-dbi", &["relive-sys", "iced-x86"]),
+    ("relive-start", &["relive-trace", "relive-sys", "relive-patch"]),
+    ("relive-library", &["relive-interface", "relive-tape", "relive-sys", "relive-eventlog"]),
 ];
 
-/// The most lines in the `src` folder of one of those. A larger crate has more than one job.
+/// The most lines in the `src` folder of a crate of the launcher. A larger crate has more than one job.
 const LAUNCHER_LINES_MAX: usize = 10_000;
 
 /// Only the binary turns errors into text without a type.
 const ONLY_CLI: &[&str] = &["anyhow", "eyre", "color-eyre"];
 
-/// Crates whose use of `trace` must leave its `std` feature off.
-const WITHOUT_STD: &[&str] = &["relive-rt", "relive-preload", "relive-start"];
+/// A crate's place in [`FOLDERS`].
+#[derive(Clone, Copy)]
+struct Place {
+    group: Group,
+    rank: usize,
+}
+
+impl Place {
+    fn of(folder: &Path) -> Option<Self> {
+        let mut rank = 0;
+        for &(parent, group, names) in FOLDERS {
+            for name in names.split(' ') {
+                if folder == run::root().join(parent).join(name) {
+                    return Some(Self { group, rank });
+                }
+                rank += 1;
+            }
+        }
+        None
+    }
+
+    fn may_use(self, other: Self) -> bool {
+        other.rank < self.rank && (self.group, other.group) != (Group::Launcher, Group::Program)
+    }
+}
 
 /// The part of `deny.toml` that tidy reads; cargo-deny reads it all.
 #[derive(serde::Deserialize)]
@@ -353,22 +113,22 @@ struct Skip {
     name: String,
 }
 
-/// Holds `metadata` against [`RULES`] and against `deny`, the text of `deny.toml`.
+/// Holds `metadata` against these rules and against `deny`, the text of `deny.toml`.
 pub(super) fn check(metadata: &Metadata, deny: &str, findings: &mut Findings) -> Outcome {
-    let members: Vec<&Package> = metadata.workspace_packages();
-    for package in &members {
+    for package in metadata.workspace_packages() {
         let name = package.name.as_str();
-        let Some(rule) = RULES.iter().find(|r| r.package == name) else {
-            let what = "a crate without a rule: say in xtask/src/tidy/dependencies.rs what it may use";
+        let folder = package.manifest_path.with_file_name("").into_std_path_buf();
+        let Some(place) = Place::of(&folder) else {
+            let what = "a crate in no group: list it in xtask/src/tidy/dependencies.rs";
             findings.errors.push(Finding::new(package.manifest_path.as_str(), what));
             continue;
         };
-        if LAUNCHER.contains(&name) {
-            check_size(package.manifest_path.with_file_name("src").as_std_path(), findings)?;
+        if place.group == Group::Launcher {
+            check_size(&folder.join("src"), findings)?;
         }
         for dependency in &package.dependencies {
-            let is_member = members.iter().any(|m| m.name.as_str() == dependency.name);
-            if let Some(what) = verdict(rule, dependency, is_member) {
+            if let Some(why) = objection(name, place, dependency) {
+                let what = format!("uses {}: {why}", dependency.name);
                 findings.errors.push(Finding::new(format!("{name}'s Cargo.toml"), what));
             }
         }
@@ -383,7 +143,7 @@ pub(super) fn check(metadata: &Metadata, deny: &str, findings: &mut Findings) ->
 fn check_size(sources: &Path, findings: &mut Findings) -> Outcome {
     let mut lines = 0;
     for file in super::files(sources)? {
-        lines += crate::run::read(&file)?.lines().count();
+        lines += run::read(&file)?.lines().count();
     }
     if lines > LAUNCHER_LINES_MAX {
         let what = format!("{lines} lines, at most {LAUNCHER_LINES_MAX}: move one of its jobs to a crate of its own");
@@ -393,31 +153,33 @@ fn check_size(sources: &Path, findings: &mut Findings) -> Outcome {
 }
 
 /// What is wrong with one dependency, if anything is.
-fn verdict(rule: &Rule, dependency: &cargo_metadata::Dependency, is_member: bool) -> Option<String> {
+fn objection(user: &str, place: Place, dependency: &Dependency) -> Option<&'static str> {
     let name = dependency.name.as_str();
-    if ONLY_CLI.contains(&name) && rule.package != "relive" {
-        return Some(format!("uses {name}: only the binary does; give the error a type"));
+    if ONLY_CLI.contains(&name) && user != "relive" {
+        return Some("only the binary does; give the error a type");
     }
-    if name == "nix" && LAUNCHER.contains(&rule.package) {
-        return Some(
-            "uses nix: the launcher uses rustix, and crates/launcher/processes/src/syscalls.rs for the rest".to_owned(),
-        );
+    if name == "nix" && place.group == Group::Launcher {
+        return Some("the launcher uses rustix, and crates/launcher/processes/src/syscalls.rs for the rest");
     }
     // A model checker stands in for the primitives only under `--cfg loom`; nothing that ships links it.
-    let model = dependency.target.as_ref().is_some_and(|target| target.to_string() == "cfg(loom)");
-    if dependency.kind != DependencyKind::Normal || model {
+    let is_model = dependency.target.as_ref().is_some_and(|target| target.to_string() == "cfg(loom)");
+    let is_of_reader = user == "relive-trace" && dependency.optional;
+    if dependency.kind != DependencyKind::Normal || is_model || is_of_reader {
         return None;
     }
-    if is_member && !rule.workspace.contains(&name) {
-        return Some(format!("uses {name}: the table in xtask/src/tidy/dependencies.rs does not allow it"));
+    if INDEPENDENT.iter().any(|(package, allowed)| *package == user && !allowed.contains(&name)) {
+        return Some("xtask/src/tidy/dependencies.rs lists all that this crate may use");
     }
-    if name == "relive-trace" && WITHOUT_STD.contains(&rule.package) {
-        let with_std = dependency.uses_default_features || dependency.features.iter().any(|f| f == "std");
-        return with_std.then(|| "uses relive-trace with std: the recorded process has none".to_owned());
+    let is_in_program = matches!(place.group, Group::Program | Group::Shared);
+    let Some(folder) = &dependency.path else {
+        return (is_in_program && !IN_PROGRAM.contains(&name)).then_some("it would run inside the recorded program");
+    };
+    let is_full_trace = name == "relive-trace" && (dependency.uses_default_features || !dependency.features.is_empty());
+    if is_in_program && (is_full_trace || ["relive-sync", "relive-rpc"].contains(&name)) {
+        return Some("that needs std, and the runtime has none");
     }
-    let outside = rule.outside?;
-    (!is_member && !dependency.optional && !outside.contains(&name))
-        .then(|| format!("uses {name}: this crate links nothing from outside the workspace"))
+    let is_allowed = Place::of(folder.as_std_path()).is_some_and(|other| place.may_use(other));
+    (!is_allowed).then_some("that crate runs in the other process, or is above this one; see ARCHITECTURE.md")
 }
 
 fn licences(metadata: &Metadata, allowed: &[String], findings: &mut Findings) {
@@ -450,26 +212,43 @@ fn duplicates(metadata: &Metadata, skip: &[Skip], findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Findings, LAUNCHER, LAUNCHER_LINES_MAX, RULES, check_size};
+    use super::{Findings, LAUNCHER_LINES_MAX, Place, check_size, objection};
+    use crate::run;
 
-    fn allowed(name: &str) -> &'static [&'static str] {
-        RULES.iter().find(|rule| rule.package == name).expect("a rule").workspace
+    /// `user` and `used` are folders in `crates`. A name that is no such folder stands for a crate from outside.
+    fn is_allowed(user: &str, used: &str, features: &[&str]) -> bool {
+        let folder = |name| run::root().join("crates").join(name);
+        let package = |name: &str| format!("relive-{}", name.rsplit('/').next().unwrap());
+        let path = Some(folder(used)).filter(|path| path.exists());
+        let dependency = serde_json::json!({
+            "name": if path.is_some() { package(used) } else { used.to_owned() },
+            "req": "*", "kind": null, "optional": false, "uses_default_features": false, "features": features, "path": path,
+        });
+        let place = Place::of(&folder(user)).unwrap();
+        objection(&package(user), place, &serde_json::from_value(dependency).unwrap()).is_none()
     }
 
     #[test]
-    fn neither_side_of_the_process_border_sees_the_other() {
-        for launcher in LAUNCHER {
-            assert!(!allowed("relive-preload").contains(launcher));
-            assert!(!allowed("relive-rt").contains(launcher));
-            assert!(!allowed(launcher).contains(&"relive-rt"));
+    fn the_program_and_the_launcher_meet_only_in_shared_crates() {
+        for (user, used) in
+            [("program/rt", "shared/trace"), ("launcher/gdb", "shared/trace"), ("launcher/gdb", "serde")]
+        {
+            assert!(is_allowed(user, used, &[]), "{user} {used}");
         }
-        assert!(allowed("relive-order").is_empty());
-    }
-
-    #[test]
-    fn only_the_binary_uses_the_debuggers() {
-        let users = RULES.iter().filter(|rule| rule.workspace.contains(&"relive-gdb"));
-        assert_eq!(users.map(|rule| rule.package).collect::<Vec<_>>(), ["relive"]);
+        let forbidden = [
+            ("program/rt", "launcher/spool"),
+            ("launcher/hunt", "program/strategy"),
+            ("shared/eventlog", "program/heap"),
+            ("shared/eventlog", "serde"),
+            ("rpc", "shared/order"),
+            ("cli", "dev/testing"),
+            ("launcher/hunt", "launcher/gdb"),
+            ("program/dbi", "shared/trace"),
+        ];
+        for (user, used) in forbidden {
+            assert!(!is_allowed(user, used, &[]), "{user} {used}");
+        }
+        assert!(!is_allowed("program/rt", "shared/trace", &["std"]));
     }
 
     #[test]

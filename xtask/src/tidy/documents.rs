@@ -5,14 +5,15 @@ use super::{Finding, Findings};
 /// The most bytes of ARCHITECTURE.md. Details belong in `docs/internals/`.
 const MAP_BYTES_MAX: usize = 12_000;
 
-/// Checks that the code map is short and names the folder of every crate.
+/// Checks that the code map is short and names every crate and its group.
 pub(super) fn check_map(map: &str, folders: &[String], findings: &mut Findings) {
     if map.len() > MAP_BYTES_MAX {
         let what = format!("{} bytes, at most {MAP_BYTES_MAX}: move details to docs/internals", map.len());
         findings.errors.push(Finding::new("ARCHITECTURE.md", what));
     }
     for folder in folders {
-        if !map.contains(folder.as_str()) {
+        let (group, name) = folder.rsplit_once('/').unwrap_or(("", folder));
+        if !map.contains(group) || !map.contains(&format!("`{name}`")) {
             findings.errors.push(Finding::new("ARCHITECTURE.md", format!("the code map does not name {folder}")));
         }
     }
@@ -60,7 +61,7 @@ mod tests {
     #[test]
     fn a_crate_missing_on_the_map_is_found() {
         let mut findings = Findings::default();
-        check_map("`crates/a` does", &["crates/a".into(), "crates/b".into()], &mut findings);
+        check_map("`crates` has `a`", &["crates/a".into(), "crates/b".into()], &mut findings);
         assert_eq!(findings.errors.len(), 1);
     }
 

@@ -29,6 +29,7 @@ const FORBID_UNSAFE: &[&str] = &[
     "crates/shared/syscall-table/src/lib.rs",
     "crates/shared/mpi-table/src/lib.rs",
     "crates/tape/src/lib.rs",
+    "crates/launcher/debuginfo/src/lib.rs",
     "crates/launcher/store/src/lib.rs",
     "crates/launcher/binaries/src/lib.rs",
     "crates/launcher/session/src/lib.rs",

@@ -57,8 +57,7 @@ impl<'a> Page<'a> {
 
     /// Checks the Rust file `name` with the content `text`.
     pub(super) fn check(&self, name: &str, text: &str, findings: &mut Findings) {
-        let is_product =
-            (name.starts_with("crates/") || name.starts_with("crates/program/fronts/")) && name.contains("/src/");
+        let is_product = name.starts_with("crates/") && name.contains("/src/");
         if !is_product || name.contains("/tests") || EXEMPT.iter().any(|exempt| name.starts_with(exempt)) {
             return;
         }
