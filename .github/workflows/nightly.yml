@@ -18,10 +18,8 @@ jobs:
         include:
           - name: stress
             run: cargo xtask stress --recordings 20000 --seconds 14400
-          - name: long tier
+          - name: long tier and released traces
             run: RELIVE_LONG=1 cargo xtask test --full
-          - name: released traces
-            run: cargo xtask setup && cargo xtask released
           - name: cargo-deny
             run: cargo install --locked cargo-deny && cargo deny check
     runs-on: ubuntu-latest
@@ -43,6 +41,11 @@ jobs:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
+      - if: startsWith(matrix.name, 'long tier')
+        uses: actions/cache@v4
+        with:
+          path: target/released
+          key: released-${{ hashFiles('xtask/releases.txt') }}
       - run: ${{ matrix.run }}
       - if: failure() && matrix.name == 'stress'
         uses: actions/upload-artifact@v4

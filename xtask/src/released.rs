@@ -1,8 +1,7 @@
 //! `cargo xtask released`: checks that this build opens and replays what earlier releases have recorded.
 //!
-//! A trace with inputs belongs to one libc, and a pack contains it, so neither can be kept in git. Instead each release
-//! is built from the history into `target/released/COMMIT`, once, and records on this machine. The tests are in
-//! `crates/cli/tests/cli/released.rs`.
+//! Each release is built from the history into `target/released/COMMIT`, once, and records on this machine. The tests are
+//! in `crates/cli/tests/cli/released.rs`.
 
 use crate::run::{self, Failure, Outcome, at};
 use crate::test::stage;

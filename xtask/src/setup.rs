@@ -41,9 +41,6 @@ pub(crate) fn run() -> Outcome {
         install(LONG)?;
         pypi::install_mpi()?;
         pypi::install_old_dateutil()?;
-        if Command::new("cargo-nextest").arg("--version").output().is_err() {
-            crate::run::step(Command::new("cargo").args(["install", "--locked", "cargo-nextest"]))?;
-        }
     }
     Ok(())
 }

@@ -16,34 +16,40 @@ use std::time::Instant;
 use tally::Tally;
 
 const USAGE: &str = "\
-usage: cargo xtask test [--full | --rest]
+usage: cargo xtask test [--full | --rest | --only PART]
 
-Without an option it installs nothing, and skips each test whose prerequisite is missing.
+Without an option it runs the unit tests and the quick tier. It installs nothing, and skips each test whose prerequisite
+is missing.
 
-  --full   install what the tests need, and add the lints, the unit tests, the browser, other builds of glibc and
-           the slower tests; a missing prerequisite is a failure
-  --rest   only what --full adds
+  --full        install what the tests need, and add all parts; a missing prerequisite is a failure
+  --rest        only what --full adds
+  --only PART   only one part of that: lints, crates, glibc, cli, guests, library or races
+
+The commit chooses which of the rotating tests run. RELIVE_TEST_SEED overrides it, and RELIVE_LONG=1 runs them all.
 ";
 
-/// The test binaries that run `relive` itself. Only they have tests in the quick tier, because building the others takes
-/// minutes.
-const TIERED: [&str; 4] = ["--test=cli", "--test=guests", "--test=library", "--test=races"];
+/// The test binaries that run `relive` itself. Only they have tiers.
+const TIERED: [&str; 4] = ["cli", "guests", "library", "races"];
+/// The other parts of `--rest`. The GitHub workflow divides all parts among its jobs.
+const OTHER_PARTS: [&str; 3] = ["lints", "crates", "glibc"];
 
 /// Runs `cargo xtask test` with these arguments.
 pub(crate) fn command(args: &[String]) -> Result<(), Box<dyn Error>> {
     let started = Instant::now();
     let mut tally = Tally::default();
+    let parts = [OTHER_PARTS.as_slice(), &TIERED].concat();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] => quick(&mut tally, &[])?,
+        [] => {
+            quick(&mut tally, &[])?;
+            tally.leave_out("the lints and the slower tests, which --full adds");
+        }
         ["--full"] => {
             stage("packages", setup::run)?;
             quick(&mut tally, &[run::STRICT])?;
-            rest(&mut tally)?;
+            rest(&mut tally, &parts)?;
         }
-        ["--rest"] => {
-            stage("packages", setup::run)?;
-            rest(&mut tally)?;
-        }
+        ["--rest"] => rest(&mut tally, &parts)?,
+        ["--only", part] if parts.contains(&part) => rest(&mut tally, &[part])?,
         ["--help"] => {
             print!("{USAGE}");
             return Ok(());
@@ -61,58 +67,82 @@ fn quick(tally: &mut Tally, variables: &[(&str, &str)]) -> Outcome {
             return Err(Failure::Other(format!("test: the programs under test are built with {compiler}; install it")));
         }
     }
-    stage("build", build)?;
+    let tiered = TIERED.map(|name| format!("--test={name}"));
+    stage("build", || run::step(run::cargo(&["test", "--quiet", "--no-run", "--lib", "--bins"]).args(&tiered)))?;
+    let mut units = run::cargo(&["test", "--no-fail-fast", "--lib", "--bins"]);
+    stage("unit tests", || tally.run(units.envs(variables.iter().copied())))?;
     let mut tests = run::cargo(&["test", "--no-fail-fast"]);
-    tests.args(TIERED).env("RELIVE_TEST_TIER", "quick").envs(variables.iter().copied());
+    tests.args(tiered).env("RELIVE_TEST_TIER", "quick").envs(variables.iter().copied());
     stage("quick tests", || tally.run(&mut tests))
 }
 
-/// Builds the quick tier. The preloaded library keeps one core busy for minutes, and cargo would start its build script
-/// last. It is therefore built beside the rest, in the folder where `crates/cli/build.rs` then finds it up to date.
-fn build() -> Outcome {
-    let mut runtime = run::cargo(&["build", "--quiet", "--package=relive-preload", "--profile=runtime"]);
-    runtime.arg("--target-dir").arg(run::target_folder()?.join("embedded"));
-    runtime.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
-    let early = std::thread::spawn(move || run::step(&mut runtime));
-    let tests = run::step(run::cargo(&["test", "--quiet", "--no-run"]).args(TIERED));
-    early.join().expect("a build does not panic").and(tests)
+fn rest(tally: &mut Tally, parts: &[&str]) -> Result<(), Box<dyn Error>> {
+    let seed = seed();
+    println!("RELIVE_TEST_SEED={seed}");
+    stage("packages", setup::run)?;
+    let downloads = parts.contains(&"glibc").then(distros::start_quick).transpose()?;
+    if parts.contains(&"lints") {
+        check_sources(tally)?;
+    }
+    if parts.contains(&"crates") {
+        test_crates(tally)?;
+    }
+    if let Some(downloads) = downloads {
+        stage("other builds of glibc", || downloads.test())?;
+    }
+    if setup::is_long() && parts.contains(&"cli") {
+        stage("builds of earlier releases", released::build_all)?;
+    }
+    for binary in TIERED.into_iter().filter(|binary| parts.contains(binary)) {
+        let mut tests = run::cargo(&["test", "--test", binary]);
+        tests.envs([("RELIVE_TEST_TIER", "rest"), ("RELIVE_TEST_SEED", &seed), run::STRICT]);
+        stage(&format!("slower tests of {binary}"), || tally.run(&mut tests))?;
+    }
+    if !setup::is_long() {
+        tally.leave_out("loom and the release build, which RELIVE_LONG=1 adds");
+        tally.set_seed(seed);
+    }
+    tally.leave_out("the commands stress, field and soak, and most of distros");
+    Ok(())
 }
 
-fn rest(tally: &mut Tally) -> Result<(), Box<dyn Error>> {
-    let downloads = distros::start_quick()?;
+/// The number that chooses the rotating tests: `RELIVE_TEST_SEED`, or else the first digits of the commit.
+fn seed() -> String {
+    std::env::var("RELIVE_TEST_SEED").unwrap_or_else(|_| {
+        let head = run::output_of(Command::new("git").args(["rev-parse", "HEAD"]).current_dir(run::root()));
+        let number = head.ok().and_then(|hash| u32::from_str_radix(hash.get(..6)?, 16).ok());
+        number.unwrap_or_default().to_string()
+    })
+}
+
+fn check_sources(tally: &mut Tally) -> Result<(), Box<dyn Error>> {
     stage("rustfmt and clippy", lints::rust)?;
+    stage("fuzz targets", lints::fuzz_targets)?;
     stage("ruff and mypy", lints::python)?;
     stage("actionlint and shellcheck", lints::workflows)?;
     stage("eslint and tsc", setup::web::check)?;
     stage("dependencies", || lints::dependencies(tally))?;
-    stage("cargo package", || libraries::check(if setup::is_long() { Depth::Compiled } else { Depth::Archives }))?;
+    let depth = if setup::is_long() { Depth::Compiled } else { Depth::Archives };
+    Ok(stage("cargo package", || libraries::check(depth))?)
+}
+
+/// Runs the integration tests that are not [`TIERED`].
+fn test_crates(tally: &mut Tally) -> Result<(), Box<dyn Error>> {
     if setup::is_long() {
         // No other test needs a release build: the code that runs inside programs is optimised in every profile.
         stage("release build and installation", || dist::run(dist::Goal::CheckedPackages, dist::Glibc::System))?;
-        stage("builds of earlier releases", released::build_all)?;
         stage("interleavings", || tally.run(&mut interleavings()))?;
     }
-    let mut of_crates = tests_of_crates()?;
-    stage("tests of the crates", || tally.run(&mut of_crates))?;
-    stage("examples in documentation", || tally.run(&mut run::cargo(&["test", "--doc", "--no-fail-fast"])))?;
-    stage("other builds of glibc", || downloads.test())?;
-    let mut tests = run::cargo(&["test", "--no-fail-fast"]);
-    tests.args(TIERED).envs([("RELIVE_TEST_TIER", "rest"), run::STRICT]);
-    Ok(stage("remaining tests", || tally.run(&mut tests))?)
-}
-
-/// The command for all test binaries but [`TIERED`].
-fn tests_of_crates() -> Result<Command, cargo_metadata::Error> {
     let metadata = MetadataCommand::new().manifest_path(run::root().join("Cargo.toml")).no_deps().exec()?;
-    let mut command = run::cargo(&["test", "--no-fail-fast", "--lib", "--bins"]);
+    let mut command = run::cargo(&["test", "--no-fail-fast"]);
     command.envs([run::STRICT]);
     for target in metadata.workspace_default_packages().iter().flat_map(|package| &package.targets) {
-        let option = format!("--test={}", target.name);
-        if target.is_test() && !TIERED.contains(&option.as_str()) {
-            command.arg(option);
+        if target.is_test() && !TIERED.contains(&target.name.as_str()) {
+            command.arg(format!("--test={}", target.name));
         }
     }
-    Ok(command)
+    stage("integration tests of the crates", || tally.run(&mut command))?;
+    Ok(stage("examples in documentation", || tally.run(&mut run::cargo(&["test", "--doc", "--no-fail-fast"])))?)
 }
 
 /// The loom tests of the runtime's lock and its sleep and wake-up protocol, over all interleavings with up to two

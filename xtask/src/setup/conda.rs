@@ -5,8 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// This gdb has a debug adapter, and this lldb runs backwards. Debian has no actionlint.
-const TOOLS: [&str; 4] = ["gdb", "lldb=21", "actionlint", "shellcheck"];
+/// This gdb has a debug adapter, and this lldb runs backwards. Debian has neither actionlint nor nextest.
+const TOOLS: [&str; 5] = ["gdb", "lldb=21", "actionlint", "shellcheck", "cargo-nextest"];
+/// The traces in `guests/released/traces` replay only with these very builds.
+const STORED_LIBC: [&str; 2] = ["sysroot_linux-64=2.39=he3f20f0_6", "libgcc=16.2.0=ha9f2e26_7"];
 
 /// The program that installs conda packages, or what the developer has to do to get one.
 pub(crate) fn installer() -> Result<&'static str, String> {
@@ -31,7 +33,8 @@ pub(crate) fn install(folder: &Path, packages: &[&str]) -> Outcome {
     fs::write(&stamp, listed).map_err(|error| Failure::Other(format!("write {}: {error}", stamp.display())))
 }
 
-/// Installs [`TOOLS`], and the newest Go for the exhaustive run. Without an installer, the tests that need them say so.
+/// Installs [`TOOLS`], [`STORED_LIBC`], and the newest Go for the exhaustive run. Without an installer, the tests that
+/// need them say so.
 pub(super) fn install_tools() -> Outcome {
     if installer().is_err() {
         return Ok(());
@@ -39,5 +42,6 @@ pub(super) fn install_tools() -> Outcome {
     if super::is_long() {
         install(&run::root().join("target/go"), &["go-nocgo"])?;
     }
+    install(&run::root().join("target/stored-libc"), &STORED_LIBC)?;
     install(&run::root().join("target/tools"), &TOOLS)
 }

@@ -27,7 +27,7 @@ pub(super) fn rust() -> Outcome {
     // Lint the runtimes separately. The preloaded library has its own panic handler, so it must not be built with the
     // `std` feature that the rest of the workspace enables, or with a profile that unwinds.
     let runtimes = ["clippy", "--quiet", "--profile=runtime", "--package=relive-preload", "--package=relive-library"];
-    run::step(run::cargo(&runtimes).args(["--", "-D", "warnings"]))?;
+    run::step(run::cargo(&runtimes).args(["--package=relive-start", "--", "-D", "warnings"]))?;
     for source in ["workloads/lockfree/channels.rs", "workloads/lockfree/ranges.rs"] {
         let flags = ["--edition=2024", "--emit=metadata", "--out-dir=target/lockfree", "-Dwarnings", source];
         run::step(Command::new("clippy-driver").args(flags).current_dir(run::root()))?;
@@ -41,6 +41,12 @@ pub(super) fn rust() -> Outcome {
         run::step(clippy.args(["--target-dir=target", "--", "-D", "warnings"]))?;
     }
     Ok(())
+}
+
+/// Checks that the fuzz targets compile. Clippy links nothing, so libFuzzer itself need not be built.
+pub(super) fn fuzz_targets() -> Outcome {
+    let mut clippy = run::cargo(&["clippy", "--quiet", "--locked", "--manifest-path=fuzz/Cargo.toml"]);
+    run::step(clippy.args(["--no-default-features", "--target-dir=target", "--", "-D", "warnings"]))
 }
 
 /// Checks the lints and the format of [`PYTHON_FILES`], and the types of [`PYTHON_SOURCE`].

@@ -18,6 +18,9 @@ pub(super) struct Tally {
     is_in_failures: bool,
     /// The names of the skipped tests, for each reason.
     skipped_names: BTreeMap<String, Vec<String>>,
+    /// What the binaries say of the rotating tests whose turn it was not, and the other checks that did not run.
+    left_out: Vec<String>,
+    seed: Option<String>,
     /// The first command that failed. It decides the verdict, because a binary that crashes reports no count.
     failure: Option<Failure>,
 }
@@ -48,6 +51,16 @@ impl Tally {
         self.skipped_names.entry(reason.to_owned()).or_default().push(name.to_owned());
     }
 
+    /// Notes for the summary that this run does not include `what`.
+    pub(super) fn leave_out(&mut self, what: &str) {
+        self.left_out.push(what.to_owned());
+    }
+
+    /// Notes for the summary which seed has chosen the rotating tests.
+    pub(super) fn set_seed(&mut self, seed: String) {
+        self.seed = Some(seed);
+    }
+
     /// Whether every command succeeded.
     pub(super) fn verdict(self) -> Outcome {
         self.failure.map_or(Ok(()), Err)
@@ -59,6 +72,8 @@ impl Tally {
             self.is_in_failures = !self.is_in_failures;
         } else if self.is_in_failures {
             self.failed_output.extend([line, "\n"]);
+        } else if let Some(what) = line.strip_prefix("left out: ") {
+            self.leave_out(what);
         }
         if let Some(summary) = line.strip_prefix("test result: ") {
             let mut counts = summary.split(' ').filter_map(|word| word.parse::<usize>().ok());
@@ -85,6 +100,12 @@ impl fmt::Display for Tally {
                 writeln!(out, "    {name}")?;
             }
         }
+        for what in &self.left_out {
+            writeln!(out, "left out: {what}")?;
+        }
+        if let Some(seed) = &self.seed {
+            writeln!(out, "RELIVE_TEST_SEED={seed} chooses the same rotating tests again")?;
+        }
         out.write_str(&self.failed_output)?;
         for name in &self.failed_names {
             writeln!(out, "failed: {name}")?;
@@ -101,6 +122,7 @@ mod tests {
     #[test]
     fn the_summary_adds_up_binaries_and_names_what_did_not_pass() {
         let output = "\
+left out: 5 tests
 test a::one   ... ok
 test a::two   ... ignored (needs gdb: install gdb)
 test a::three ... FAILED
@@ -117,6 +139,7 @@ test result: ok. 20 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; fin
 skipped, needs gdb: install gdb
     a::two
     four
+left out: 5 tests
 left is not right
 failed: a::three
 21 passed, 1 failed, 2 skipped

@@ -1,6 +1,7 @@
 //! Reports in the terms of Go, Python, Rust and Java, and `relive core`.
 
 use relive_testing::needs;
+use relive_testing::runner::{Test, Tier};
 use relive_testing::site::{Site, line_of};
 
 pub(crate) const GO_BUILD: &str = concat!("GOCACHE='", env!("CARGO_TARGET_TMPDIR"), "/go-cache' go build");
@@ -102,7 +103,7 @@ fn the_test_harness_hides_no_cycle_of_rust_mutexes() {
     expect(&with("under_harness.rs", "--test"), &format!("{HUNT} -n 1 ./p --test-threads 2"), 66, &parts);
 }
 
-#[test(long)]
+#[test(full)]
 fn each_tokio_task_has_its_await() {
     let site = Site::new();
     let tokio = "tokio = { version = '1', features = ['rt-multi-thread', 'sync', 'macros', 'time'] }";
@@ -119,7 +120,7 @@ fn each_tokio_task_has_its_await() {
     expect(&site, "relive record -o U ./t; relive locks U", 0, &["task ", &line("is slow"), "Undecided"]);
 }
 
-#[test(long)]
+#[test(full)]
 fn java_has_cycles_of_monitors_and_the_line_of_an_exception() {
     let site = with("TwoOrders.java", "");
     let parts =
@@ -129,27 +130,29 @@ fn java_has_cycles_of_monitors_and_the_line_of_an_exception() {
     expect(&site, "relive why U", 66, &["NoSuchElementException", &place("TwoOrders.java", "// throws")]);
 }
 
-/// Each guest has its guilty lines marked, and is correct with the argument `fixed`.
-#[test(long)]
-fn the_guilty_lines_of_go_and_python_guests_are_named() {
+/// One test for each guest that has its guilty lines marked, and is correct with the argument `fixed`.
+pub(crate) fn tests() -> impl Iterator<Item = Test> {
     let go = "closed_connection closes_twice dropped_signal late_add lost_update oversold reads_twice two_orders";
     let python = "evicted lost_notify overdraft two_instances two_orders";
     let guests =
         go.split(' ').map(|name| format!("{name}.go")).chain(python.split(' ').map(|name| format!("{name}.py")));
-    let mut missed = Vec::new();
-    for guest in guests {
-        let site = with(&guest, "");
-        let command = if guest.contains(".py") { format!("./p {guest}") } else { "./p".to_owned() };
-        let report = expect(&site, &format!("{HUNT} --why -n 9000 {command}"), 66, &[]);
-        let lines = site.run(&format!("grep -n guilty \"$GUESTS\"/languages/{guest} | cut -d: -f1")).text();
-        let said: String =
-            report.lines().filter(|line| line.starts_with("relive: ")).flat_map(|line| [line, " "]).collect();
-        if !lines.lines().all(|line| [' ', ','].iter().any(|end| said.contains(&format!("{guest}:{line}{end}")))) {
-            missed.push(report);
+    guests.map(|guest| Test::new(format!("languages::guilty::{guest}"), Tier::Long, move || names_guilty_lines(&guest)))
+}
+
+fn names_guilty_lines(guest: &str) -> Result<(), String> {
+    let site = with(guest, "");
+    let command = if guest.contains(".py") { format!("./p {guest}") } else { "./p".to_owned() };
+    let report = expect(&site, &format!("{HUNT} --why -n 9000 {command}"), 66, &[]);
+    let said: String =
+        report.lines().filter(|line| line.starts_with("relive: ")).flat_map(|line| [line, " "]).collect();
+    let guilty = site.run(&format!("grep -n guilty \"$GUESTS\"/languages/{guest}")).expect_code(0).text();
+    for (line, _) in guilty.lines().filter_map(|found| found.split_once(':')) {
+        if ![' ', ','].iter().any(|end| said.contains(&format!("{guest}:{line}{end}"))) {
+            return Err(format!("line {line} is not named:\n{report}"));
         }
-        expect(&site, &format!("relive hunt -n 50 -o U {command} fixed"), 0, &["no failure"]);
     }
-    assert!(missed.len() <= 2, "{}", missed.join("\n"));
+    expect(&site, &format!("relive hunt -n 50 -o U {command} fixed"), 0, &["no failure"]);
+    Ok(())
 }
 
 fn with_published(guest: &str) -> Site {

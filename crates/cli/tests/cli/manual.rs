@@ -1,6 +1,7 @@
 //! Runs each command of the README and the task pages as it is printed, and the script of the GitHub action.
 //!
-//! Each line that a page shows below a command must be in its output, apart from numbers, blanks and what `…` leaves out.
+//! Each line that a page shows below a command must be in its output. Only blanks, what `…` leaves out, and the numbers
+//! that depend on the schedule may differ.
 
 use relive_testing::sandbox::Sandbox;
 use relive_testing::{REPOSITORY, needs};
@@ -41,8 +42,25 @@ fn examples(page: &str) -> Vec<Example<'_>> {
     all
 }
 
-fn letters(text: &str) -> String {
-    text.chars().filter(|&it| !it.is_ascii_digit() && !it.is_whitespace() && it != '.').collect()
+/// `text` without blanks, and with `#?` for each number that depends on the schedule: that of the failing run, the name of a
+/// worker thread, and the slot of the demo's cache.
+fn comparable(text: &str) -> String {
+    let mut kept = String::new();
+    for character in text.chars() {
+        if !character.is_ascii_digit() || !["run ", " 0.", "cache[", "#?"].iter().any(|before| kept.ends_with(before)) {
+            kept.push(character);
+        } else if !kept.ends_with("#?") {
+            kept.push_str("#?");
+        }
+    }
+    kept.split_whitespace().collect()
+}
+
+#[test]
+fn a_wrong_line_or_rank_is_a_difference() {
+    assert_eq!(comparable("run 3: thread 0.1  read cache[2]"), comparable("run 41: thread 0.0 read cache[47]"));
+    assert_ne!(comparable("at relay.c:25"), comparable("at relay.c:26"));
+    assert_ne!(comparable("rank 0 got"), comparable("rank 1 got"));
 }
 
 /// Runs a page's commands in one shell, which `launcher` starts.
@@ -64,7 +82,7 @@ fn follow(name: &str, launcher: &str) {
         let context = format!("{name}: `{}` exited with {status}:\n{output}", example.command);
         assert!(status == "0" || !example.shown.is_empty() && ["66", "134", "139"].contains(&status), "{context}");
         for part in example.shown.iter().flat_map(|line| line.split('…')) {
-            assert!(letters(&output).contains(&letters(part)), "no `{part}` in {context}");
+            assert!(comparable(&output).contains(&comparable(part)), "no `{part}` in {context}");
         }
     }
 }

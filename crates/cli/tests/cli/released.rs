@@ -1,9 +1,10 @@
 //! Earlier releases record programs, and this build must open and replay their traces and packs.
 //!
-//! `cargo xtask released` builds the releases of `xtask/releases.txt`, and runs these tests.
+//! `cargo xtask released` builds the releases of `xtask/releases.txt`, and runs these tests. Only `stored` needs no
+//! such build.
 
 use relive_testing::mpi::Mpi;
-use relive_testing::runner::{Test, Tier};
+use relive_testing::runner::{Test, Tier, skip};
 use relive_testing::site::{LIMIT, Site};
 use relive_testing::timed::Ended;
 use relive_testing::{REPOSITORY, needs};
@@ -55,6 +56,10 @@ pub(crate) fn tests() -> Vec<Test> {
     for line in RELEASES.lines().filter(|line| !line.starts_with('#')) {
         let (commit, format) = line.split_once(' ').expect("a commit and a format");
         let release = Release { commit, format: format.parse().expect("a format") };
+        tests.push(Test::new(format!("released::{commit}::stored"), Tier::Full, move || {
+            stored(release);
+            Ok(())
+        }));
         for &(name, _, check) in CASES.iter().filter(|(_, since, _)| *since <= release.format) {
             tests.push(Test::new(format!("released::{commit}::{name}"), Tier::Long, move || {
                 needs::RELEASES.require();
@@ -98,6 +103,24 @@ fn expect_replays(site: &Site, trace: &str, recorded: &Ended) {
         let replayed = site.run(&format!("relive replay {trace}")).expect_code(recorded.code);
         assert_eq!(replayed.text(), recorded.text(), "{trace}: {}", replayed.stderr);
         assert!(!replayed.stderr.contains("ends here"), "{trace}: {}", replayed.stderr);
+    }
+}
+
+/// Replays the traces that `guests/released/store.sh` has stored, one for each level of the release.
+fn stored(release: Release) {
+    const LEVELS: [(&str, u32); 4] = [("sync", 14), ("atomics", 14), ("serial", 16), ("syscall", 17)];
+    needs::STORED_LIBC.require();
+    if !is_x86_feature_detected!("avx2") || !is_x86_feature_detected!("xsavec") {
+        skip("needs a processor with AVX2 and XSAVEC");
+    }
+    let site = Site::new().with_variable("CONDA", &format!("{REPOSITORY}/target/stored-libc/conda"));
+    site.run(&format!("tar --no-same-owner -xf \"$GUESTS\"/released/traces/{}.tar.xz", release.format)).expect_code(0);
+    for (trace, _) in LEVELS.iter().filter(|(_, since)| *since <= release.format) {
+        let restore = r#"cp "$CONDA"/lib/libgcc_s.so.1 "$CONDA"/*/sysroot/lib64/lib[cm].so.6 . &&
+            cp "$CONDA"/*/sysroot/lib64/ld-linux-x86-64.so.2 . && touch -r ../layout *"#;
+        site.run(&format!("cd {trace}/files/tmp/demo/glibc && {restore}")).expect_code(0);
+        assert_eq!(relive_trace::manifest::Manifest::read(&site.path(trace)).unwrap().format, release.format);
+        expect_replays(&site, trace, &site.run(&format!("cat {trace}.stdout")).expect_code(0));
     }
 }
 

@@ -18,18 +18,15 @@ use std::ops::Range;
 const PAGE_BYTES: usize = 4096;
 /// The runtime's library and its stubs. A core file has them for the backtraces of the other levels.
 const RUNTIME: Range<u64> = 0x7FDF_FF00_0000..0x7FE0_4000_0000;
-/// A third of the guests in these folders run in CI, and all others under `RELIVE_LONG=1`.
-const FOLDERS: [&str; 3] = ["thread/", "signal/", "process/"];
 
 /// One test for each guest whose whole run is recorded at the syscall level.
 pub(crate) fn tests() -> impl Iterator<Item = Test> {
     let suits =
         |guest: &&Guest| Mode::Syscall.suits(guest) && guest.stop.is_none() && guest.replay != Promise::Beginning;
-    registry::guests().iter().filter(suits).map(|guest| {
-        let is_listed = FOLDERS.iter().any(|folder| guest.source.starts_with(folder));
-        let tier = if is_listed && guest.name.len().is_multiple_of(3) { Tier::Full } else { Tier::Long };
-        Test::new(format!("cuts::{}", guest.name), tier, move || check(guest))
-    })
+    registry::guests()
+        .iter()
+        .filter(suits)
+        .map(|guest| Test::new(format!("cuts::{}", guest.name), Tier::Matrix, move || check(guest)))
 }
 
 fn check(guest: &Guest) -> Result<(), String> {

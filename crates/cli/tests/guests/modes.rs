@@ -1,6 +1,6 @@
 //! Runs every guest of `guests/registry.toml` in every mode, each pair as a separate test.
 //!
-//! `cargo test --test guests replay::mutex` runs a subset. `RELIVE_TEST_RUNS` sets the number of recordings of each
+//! `cargo test --test guests serial::mutex` runs a subset. `RELIVE_TEST_RUNS` sets the number of recordings of each
 //! guest, and `RELIVE_TEST_KEEP` keeps the trace of a failed replay on disk.
 
 use relive_testing::harness::check::{Mode, check};
@@ -14,46 +14,31 @@ use std::time::Duration;
 pub(crate) fn tests() -> Vec<Test> {
     let mut tests = Vec::new();
     for &mode in Mode::ALL {
-        for guest in registry::guests().iter().filter(|guest| mode.suits(guest)) {
+        for (index, guest) in registry::guests().iter().filter(|guest| mode.suits(guest)).enumerate() {
             let name = format!("{}::{}", mode.name(), guest.name);
-            tests.push(Test::new(name, tier(guest, mode), move || judge(guest, mode)));
+            tests.push(Test::new(name, tier(guest, index, mode), move || judge(guest, mode)));
         }
     }
     tests
 }
 
-/// The quick tier runs a quarter of the guests, each in one of the three main modes. The full tier has all in those modes,
-/// except that half of the guests leave out the replay without inputs. It also runs each in one of the modes that repeat a
-/// main mode in another way; `RELIVE_LONG=1` adds all the rest.
-fn tier(guest: &Guest, mode: Mode) -> Tier {
-    const MAIN: &[Mode] = &[Mode::Replay, Mode::Environment, Mode::Serial];
-    const VARIANTS: &[Mode] =
-        &[Mode::Native, Mode::Record, Mode::Syscall, Mode::Dbi, Mode::Gdb, Mode::Chaos, Mode::Driven];
-    if mode == Mode::Atomics && guest.more_learn_runs > 0 {
-        Tier::Long
-    } else if mode == Mode::DebugInfoOnly || chosen(guest, MAIN) == Some(mode) {
-        if guest.name.len() % 4 == 1 { Tier::Quick } else { Tier::Full }
-    } else if mode == Mode::Replay && Mode::Environment.suits(guest) && guest.name.len().is_multiple_of(2) {
-        Tier::Long
-    } else if !VARIANTS.contains(&mode) || chosen(guest, VARIANTS) == Some(mode) {
-        Tier::Full
-    } else {
-        Tier::Long
-    }
-}
-
-/// One of the `modes` that suit `guest`. Its name decides, so a new guest changes nothing for the others.
-fn chosen(guest: &Guest, modes: &[Mode]) -> Option<Mode> {
-    let suitable: Vec<Mode> = modes.iter().copied().filter(|mode| mode.suits(guest)).collect();
-    let number: usize = guest.name.bytes().map(usize::from).sum();
-    Some(suitable[number.checked_rem(suitable.len())?])
-}
-
-#[test]
-fn every_mode_runs_without_relive_long() {
-    for &mode in Mode::ALL {
-        let runs = |guest: &Guest| mode.suits(guest) && tier(guest, mode) != Tier::Long;
-        assert!(registry::guests().iter().any(runs), "{mode:?}");
+/// Every guest always runs at the levels that users get by default, and the other modes rotate. `index` counts the guests
+/// of this mode.
+fn tier(guest: &Guest, index: usize, mode: Mode) -> Tier {
+    /// The quick tier has one in this many guests of a main mode.
+    const QUICK_PERIOD: usize = 12;
+    match mode {
+        Mode::Atomics if guest.more_learn_runs > 0 => Tier::Long,
+        Mode::Replay | Mode::Environment | Mode::Serial | Mode::DebugInfoOnly if index.is_multiple_of(QUICK_PERIOD) => {
+            Tier::Quick
+        }
+        Mode::Replay if Mode::Environment.suits(guest) => Tier::Matrix,
+        Mode::Native | Mode::Record | Mode::Syscall | Mode::Dbi | Mode::Gdb | Mode::Chaos | Mode::Driven
+            if index > 0 =>
+        {
+            Tier::Matrix
+        }
+        _ => Tier::Full,
     }
 }
 

@@ -9,35 +9,33 @@ use relive_testing::runner::{Test, Tier, skip};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-/// The runs of a case are variants with the same races. Without `RELIVE_LONG=1`, one in this many is tested.
-const VARIANTS_PER_TEST: usize = 8;
-/// So are the cases of a program that has more than this, such as one for each string function: one in three is tested.
+/// A program with more cases than this has one for each of many like functions, and the further ones rotate.
 const ALL_CASES_UP_TO: usize = 12;
 
-/// One test for each run of each case. The quick tier has the first one of half of the programs.
+/// One test for each run of each case. The further runs of a case are variants with the same races, and rotate. The quick
+/// tier has the first run of every second program.
 pub(crate) fn tests() -> Vec<Test> {
     let mut tests = Vec::new();
     let mut counts = BTreeMap::new();
     for case in &Table::of_guests().cases {
+        let is_quick = !counts.contains_key(&case.guest) && counts.len().is_multiple_of(2);
         let count = counts.entry(&case.guest).or_insert(0usize);
         *count += 1;
-        let is_sampled = *count <= ALL_CASES_UP_TO || count.is_multiple_of(3);
         for (index, run) in case.runs.iter().enumerate() {
             let name = case.name(run);
-            let tier = if *count == 1 && index == 0 && case.guest.len().is_multiple_of(2) {
+            let tier = if is_quick && index == 0 {
                 Tier::Quick
-            } else if is_sampled && index % VARIANTS_PER_TEST == 0
-                || case.every_run
-                || known_failures().contains_key(&*name)
+            } else if *count <= ALL_CASES_UP_TO && index == 0 || case.every_run || known_failures().contains_key(&*name)
             {
                 Tier::Full
             } else {
-                Tier::Long
+                Tier::Matrix
             };
             // The guest's volatile variables would make `auto` choose the serial level.
             let default: &[&str] = if case.guest == "untranslated.c" { &["--level=sync"] } else { &[] };
             // The detector works differently on a serial trace, which not all of these programs get by themselves.
-            for (module, tier, flags) in [("cases", tier, default), ("serial_cases", Tier::Long, &["--level=serial"])] {
+            for (module, tier, flags) in [("cases", tier, default), ("serial_cases", Tier::Matrix, &["--level=serial"])]
+            {
                 // The serial level refuses code that cannot be translated.
                 if module == "serial_cases" && case.guest == "untranslated.c" {
                     continue;

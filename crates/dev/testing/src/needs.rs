@@ -33,6 +33,8 @@ enum Remedy<'a> {
 use Remedy::{Install, Other};
 
 const SETUP: Remedy = Other("run `cargo xtask setup`");
+const CONDA_SETUP: Remedy = Other("install micromamba, and run `cargo xtask setup`");
+const LONG_SETUP: Remedy = Other("run `RELIVE_LONG=1 cargo xtask setup`");
 
 const fn probed(name: &'static str, probe: &'static str, remedy: Remedy<'static>) -> Need<'static> {
     Need { name, probe: Probe::Shell(probe), remedy }
@@ -117,14 +119,11 @@ pub const MPICH: Need = probed(
 pub const NEWER_MPI: Need = probed(
     "MPICH 5 and Open MPI 5",
     "test -x target/mpi/mpich/bin/mpicc && test -x target/mpi/openmpi/bin/mpicc",
-    Other("run `RELIVE_LONG=1 cargo xtask setup`"),
+    LONG_SETUP,
 );
 /// The real MPI programs of the exhaustive run.
-pub const MPI_PROGRAMS: Need = probed(
-    "Debian's MPI programs",
-    "dpkg --status $(grep -v '^#' xtask/packages_long.txt)",
-    Other("run `RELIVE_LONG=1 cargo xtask setup`"),
-);
+pub const MPI_PROGRAMS: Need =
+    probed("Debian's MPI programs", "dpkg --status $(grep -v '^#' xtask/packages_long.txt)", LONG_SETUP);
 /// The Python binding of MPI.
 pub const MPI4PY: Need = probed("mpi4py", "/usr/bin/python3 -c 'import mpi4py'", Install("python3-mpi4py"));
 /// `NumPy`, for Debian's Python.
@@ -145,16 +144,20 @@ pub const DECODERS: Need = probed(
 pub const NEWER_DEBUGGERS: Need = probed(
     "conda-forge's gdb and lldb",
     "test -x target/tools/conda/bin/gdb && test -x target/tools/conda/bin/lldb",
-    Other("install micromamba, and run `cargo xtask setup`"),
+    CONDA_SETUP,
 );
+/// A runner of Rust's tests.
+pub const NEXTEST: Need =
+    probed("cargo-nextest", "command -v cargo-nextest || test -x target/tools/conda/bin/cargo-nextest", CONDA_SETUP);
+/// The libraries with which the stored traces of the releases were recorded.
+pub const STORED_LIBC: Need = probed("conda-forge's glibc 2.39", "test -f target/stored-libc/packages", CONDA_SETUP);
 /// conda-forge's Go.
-pub const NEWER_GO: Need =
-    probed("conda-forge's Go", "test -x target/go/conda/bin/go", Other("run `RELIVE_LONG=1 cargo xtask setup`"));
+pub const NEWER_GO: Need = probed("conda-forge's Go", "test -x target/go/conda/bin/go", LONG_SETUP);
 /// Versions of logrus, log4j and dateutil with published bugs.
 pub const OLD_PACKAGES: Need = probed(
     "logrus, log4j and dateutil",
     "dpkg --status golang-github-sirupsen-logrus-dev liblog4j1.2-java && test -d target/dateutil",
-    Other("run `RELIVE_LONG=1 cargo xtask setup`"),
+    LONG_SETUP,
 );
 /// The builds of earlier releases.
 pub const RELEASES: Need = probed(

@@ -1,29 +1,21 @@
 //! Lists and runs the tests of one binary, with the command line and the output of the standard test harness.
 //!
 //! The standard harness cannot skip a running test or end one that hangs. This runner can, because each test runs in a
-//! process of its own. `RELIVE_TEST_TIER` selects the tests of one tier.
+//! process of its own.
+#![allow(clippy::print_stdout, reason = "the runner reports to the developer")]
 
 mod process;
+mod selection;
 
 pub use inventory::submit;
 pub(crate) use process::reset_terminal_signals;
 pub use process::skip;
+pub use selection::Tier;
 
-use crate::{BUILD, Build, long};
+use crate::{BUILD, Build};
 use libtest_mimic::{Arguments, Trial};
 use std::process::ExitCode;
 use std::sync::RwLock;
-
-/// The cheapest run that includes a test.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tier {
-    /// `cargo xtask test`
-    Quick,
-    /// `cargo xtask test --full`
-    Full,
-    /// The same under `RELIVE_LONG=1`.
-    Long,
-}
 
 /// One test.
 pub struct Test {
@@ -85,39 +77,31 @@ pub fn run(build: Build, generated: fn() -> Vec<Test>) -> ExitCode {
     for pair in tests.windows(2) {
         assert_ne!(pair[0].name, pair[1].name, "two tests have the same name");
     }
+    let (mut tests, mut left_out) = selection::divide(tests);
     // In the middle of a run, each of these would leave cores idle until the tests before it have ended.
     tests.sort_by_key(|test| test.is_alone);
-    tests.retain(|test| is_selected(test.tier));
     let mut arguments = Arguments::from_args();
     // Many tests wait for a timeout or a child, and one more test at a time keeps the cores busy meanwhile.
     arguments.test_threads.get_or_insert_with(|| std::thread::available_parallelism().map_or(1, usize::from) + 1);
+    left_out.retain(|test| test.name.contains(arguments.filter.as_deref().unwrap_or_default()));
+    if !left_out.is_empty() && !arguments.list {
+        println!("{}", selection::describe(&left_out));
+    }
     let cache = tempfile::tempdir().expect("a folder for relive's cache");
     let settings = process::Settings { cache: cache.path().to_owned(), shows_output: arguments.nocapture };
     let trials = tests.into_iter().map(|test| trial(test, settings.clone())).collect();
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
-fn is_selected(tier: Tier) -> bool {
-    if tier == Tier::Long && !long() {
-        return false;
-    }
-    match std::env::var("RELIVE_TEST_TIER").as_deref() {
-        Err(_) => true,
-        Ok("quick") => tier == Tier::Quick,
-        Ok("rest") => tier != Tier::Quick,
-        Ok(other) => panic!("RELIVE_TEST_TIER is `{other}`; set it to `quick` or `rest`"),
-    }
-}
-
 fn trial(test: Test, settings: process::Settings) -> Trial {
     static CORES: RwLock<()> = RwLock::new(());
-    let Test { name, is_alone, .. } = test;
+    let Test { name, tier, is_alone, .. } = test;
     Trial::ignorable_test(name.clone(), move || {
         if is_alone {
             let _all = CORES.write();
-            return process::run(&name, &settings);
+            return process::run(&name, tier, &settings);
         }
         let _shared = CORES.read();
-        process::run(&name, &settings)
+        process::run(&name, tier, &settings)
     })
 }

@@ -17,7 +17,7 @@ fn samples() -> Vec<Test> {
     if std::env::var_os("SAMPLES").is_none() {
         return Vec::new();
     }
-    vec![
+    let mut tests = vec![
         Test::of_function("runner::tier", "quick", || ()),
         Test::of_function("runner::tier", "full", || ()).full(),
         Test::of_function("runner::tier", "long", || ()).long(),
@@ -27,7 +27,9 @@ fn samples() -> Vec<Test> {
         Test::of_function("runner::fails", "panic", || panic!("first cause")),
         Test::of_function("runner::fails", "signal", || timed::kill(&std::process::id().to_string())),
         Test::new("fails::error".to_owned(), Tier::Quick, || Err("second cause".to_owned())),
-    ]
+    ];
+    tests.extend((10..24).map(|number| Test::new(format!("matrix::{number}"), Tier::Matrix, || Ok(()))));
+    tests
 }
 
 fn run(filter: &str, variables: &[(&str, &str)]) -> Ended {
@@ -65,4 +67,16 @@ fn each_test_is_in_one_tier() {
     assert_eq!(selected(&[("RELIVE_TEST_TIER", "rest")]), [false, true, false]);
     assert_eq!(selected(&[("RELIVE_TEST_TIER", "rest"), ("RELIVE_LONG", "1")]), [false, true, true]);
     run("tier::", &[("RELIVE_TEST_TIER", "other")]).expect_code(101);
+}
+
+#[test]
+fn consecutive_seeds_run_each_rotating_test_once_and_count_the_others() {
+    let with_seed = |filter, seed: u64| run(filter, &[("RELIVE_TEST_SEED", &seed.to_string())]).expect_code(0).text();
+    let printed: String = (100..107).map(|seed| with_seed("matrix::", seed)).collect();
+    for number in 10..24 {
+        assert_eq!(printed.matches(&format!("test matrix::{number} ")).count(), 1, "{printed}");
+    }
+    assert_eq!(printed.matches("left out: 12 tests, which RELIVE_LONG=1 runs (matrix 12)").count(), 7, "{printed}");
+    assert_eq!((100..114).filter(|&seed| with_seed("tier::long", seed).contains("1 passed")).count(), 1);
+    run("matrix::", &[("RELIVE_TEST_SEED", "x")]).expect_code(101);
 }

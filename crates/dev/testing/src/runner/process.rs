@@ -3,6 +3,7 @@
 //! The process runs in a temporary folder that is deleted afterwards, and never sees the user's own cache or traces.
 #![allow(clippy::print_stderr, reason = "the runner reads what a test's process prints")]
 
+use super::Tier;
 use crate::{long, timed};
 use libtest_mimic::{Completion, Failed};
 use std::fs::{self, File, Permissions};
@@ -51,7 +52,7 @@ pub fn skip(reason: &str) -> ! {
 }
 
 /// Runs the test `name` in a new process.
-pub(super) fn run(name: &str, settings: &Settings) -> Result<Completion, Failed> {
+pub(super) fn run(name: &str, tier: Tier, settings: &Settings) -> Result<Completion, Failed> {
     let folder = tempfile::tempdir()?;
     // Some recorded programs become another user.
     fs::set_permissions(&folder, Permissions::from_mode(0o755))?;
@@ -66,7 +67,11 @@ pub(super) fn run(name: &str, settings: &Settings) -> Result<Completion, Failed>
     // An ordinary user's search path lacks the folders of `ip`, `chroot` and nginx.
     command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH")?));
     reset_terminal_signals(&mut command);
-    let limit = if long() { LIMIT_LONG } else { LIMIT };
+    if tier == Tier::Long && !long() {
+        // The test has its turn in an ordinary run, for which nobody has installed the large packages.
+        command.env("RELIVE_LONG", "1").env_remove("RELIVE_TEST_STRICT");
+    }
+    let limit = if long() || tier == Tier::Long { LIMIT_LONG } else { LIMIT };
     let started = Instant::now();
     let status = wait(command.spawn()?, started + limit)?;
     log_duration(name, started.elapsed())?;

@@ -9,7 +9,8 @@ const MANUAL: &str = include_str!("../../../../../../docs/hunt.md");
 /// Runs the manual's recipe that has `runner`, for the test `name`. Checks that the report has all `parts`.
 fn recipe(sandbox: &Sandbox, runner: &str, name: &str, parts: &[&str]) {
     let line = MANUAL.lines().find(|line| line.starts_with("relive hunt") && line.contains(runner)).unwrap();
-    let run = shell(sandbox, &line.replace("relive hunt", "$RELIVE hunt --seed 1").replace("NAME", name));
+    let hunt = line.replace("relive hunt", "$RELIVE hunt --seed 1").replace("NAME", name);
+    let run = shell(sandbox, &format!("export {GO_CACHE} PATH=\"$PATH:$GUESTS\"/../target/tools/conda/bin; {hunt}"));
     assert_eq!(run.status, Some(66), "{run:?}");
     for part in parts {
         assert!(run.stderr.contains(part), "{part}: {}", run.stderr);
@@ -30,18 +31,18 @@ fn ctest() {
     recipe(&sandbox, "ctest", "bank", &["program word", "overdraft.c:30", "replay --gdb --process"]);
 }
 
-#[test(long)]
+#[test(full)]
 fn cargo_with_a_bug_of_crossbeam() {
     recipe(&with_published_bugs(), "cargo test", "channel", &["killed by SIGABRT", "list.rs:255", "list.rs:604"]);
 }
 
-#[test(long)]
+#[test(full)]
 fn nextest_with_a_bug_of_tokio() {
-    needs::program("cargo-nextest").require();
+    needs::NEXTEST.require();
     recipe(&with_published_bugs(), "cargo nextest", "oneshot", &["--exact", "oneshot.rs:1037", "oneshot.rs:980"]);
 }
 
-#[test(long)]
+#[test(full)]
 fn pytest() {
     needs::program("pytest").require();
     let sandbox = Sandbox::new();
@@ -50,7 +51,7 @@ fn pytest() {
     assert!(shell(&sandbox, "$RELIVE replay").stdout.contains("assert [] == [1]"));
 }
 
-#[test(long)]
+#[test(full)]
 fn go_test() {
     needs::program("go").require();
     let sandbox = Sandbox::new();
@@ -58,11 +59,11 @@ fn go_test() {
         r#"printf 'package main\nimport ("os"; "testing")\nfunc TestSale(*testing.T) { os.Args = nil; main() }'"#;
     let source = "sed 's/len(os.Args) > 1/os.Args != nil/' \"$GUESTS\"/languages/oversold.go";
     succeeds(&sandbox, &format!("echo 'module shop' >go.mod; {source} >oversold.go; {test} >sale_test.go"));
-    succeeds(&sandbox, "go test -run None .");
+    succeeds(&sandbox, &format!("{GO_CACHE} go test -run None ."));
     recipe(&sandbox, "-- go test", "Sale", &["shop.test", "goroutine", "oversold.go:23"]);
 }
 
-#[test(long)]
+#[test(full)]
 fn java() {
     needs::program("javac").require();
     let sandbox = Sandbox::new();
