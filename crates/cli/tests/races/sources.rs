@@ -149,6 +149,9 @@ fn fences_in_a_header_order_relaxed_operations() {
     expect(&recorded(beside), "T", &[]);
     let unused = recorded("sed -i '/ing();/d' fenced.c && gcc -g -O2 -Iinclude fenced.c");
     expect(&unused, "T", &["certain parcel"]);
+    let by_macro = "sed -i -e '/ing();/d' -e '$a #include LIBRARY_H' fenced.c";
+    let by_macro = recorded(&format!("{by_macro} && gcc -g -O2 -Iinclude '-DLIBRARY_H=<errno.h>' fenced.c"));
+    expect(&by_macro, "T", &["certain parcel"]);
     let lost = recorded("gcc -g -O2 -Iinclude fenced.c && rm -r include");
     assert!(expect(&lost, "T", &["possible parcel"]).contains("port.h"));
 }

@@ -263,7 +263,8 @@ impl Sources {
                 continue;
             }
             let Ok(file) = self.verified(binary, unit, &path).map_err(|why| unusable = Some(why)) else { continue };
-            for include in &file.includes {
+            // A name without a suffix is a macro, or the header of a C++ library.
+            for include in file.includes.iter().filter(|include| include.name.contains('.')) {
                 let spelt = |real: PathBuf| {
                     spellings.get(&real).map_or_else(|| real.to_string_lossy().into_owned(), |&it| it.clone())
                 };
