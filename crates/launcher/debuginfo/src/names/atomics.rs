@@ -119,8 +119,8 @@ mod tests {
     use crate::frames::plain;
     use crate::names::{DebugInfo, demangle, elf};
     use object::{Object, ObjectSection};
-    use std::path::Path;
-    use std::sync::atomic::{AtomicU32, Ordering};
+    use std::path::{Path, PathBuf};
+    use std::process::Command;
 
     #[test]
     fn functions_go_by_their_names() {
@@ -166,9 +166,10 @@ mod tests {
 
     #[test]
     fn damaged_debug_information_does_not_panic() {
-        let whole = std::fs::read(std::env::current_exe().expect("a path")).expect("its bytes");
-        let path = std::env::temp_dir().join(format!("atomics-{}", std::process::id()));
-        let sections = elf::with_elf(&std::env::current_exe().expect("a path"), |file| {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = rust_program(folder.path());
+        let whole = std::fs::read(&path).expect("its bytes");
+        let sections = elf::with_elf(&path, |file| {
             let of = |name| file.section_by_name(name).and_then(|section| section.file_range()).expect("a section");
             [".debug_info", ".debug_abbrev", ".debug_line", ".debug_str"].map(of)
         });
@@ -186,18 +187,19 @@ mod tests {
         }
         std::fs::write(&path, &whole[..whole.len() / 2]).expect("room");
         let _ = read_all(&path);
-        std::fs::remove_file(&path).expect("it was there");
     }
 
-    /// An atomic load, wherever the compiler puts it.
-    fn loads(of: &AtomicU32) -> u32 {
-        of.load(Ordering::Acquire)
+    /// Builds a program in `folder`. The standard library has its atomic operations.
+    fn rust_program(folder: &Path) -> PathBuf {
+        std::fs::write(folder.join("empty.rs"), "fn main() {}").expect("room");
+        assert!(Command::new("rustc").args(["-g", "empty.rs"]).current_dir(folder).status().expect("rustc").success());
+        folder.join("empty")
     }
 
     #[test]
-    fn atomic_accesses_of_this_program_are_found() {
-        assert_eq!(loads(&AtomicU32::new(3)), 3);
-        let path = std::env::current_exe().expect("a path");
+    fn atomic_accesses_of_a_rust_program_are_found() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = rust_program(folder.path());
         let pieces = DebugInfo::open(&path, &[]).expect("debug information").atomic_operations();
         assert!(!pieces.is_empty() && pieces.iter().all(|access| access.range.start < access.range.end));
         assert!(DebugInfo::open(Path::new("/nowhere"), &[]).is_none());
