@@ -238,7 +238,7 @@ fn the_time_of_a_hunt_ends_its_trials() {
     assert_eq!(result["failure"]["why"]["cause"]["failure"]["kind"], "exit", "{result}");
 }
 
-#[test(full)]
+#[test]
 fn a_core_file_has_the_programs_state_at_any_position() {
     needs::program("gdb").require();
     let site = with("accessors.c", "");

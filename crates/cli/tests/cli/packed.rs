@@ -58,7 +58,7 @@ fn assert_same_run(replayed: &Ended, recorded: &Ended) {
     assert_eq!(replayed.code, recorded.code, "{}\n{}", replayed.line, replayed.stderr);
 }
 
-#[test(full)]
+#[test]
 fn a_packed_trace_replays_without_the_programs_files() {
     let scratch = tempfile::tempdir().expect("a folder");
     let (file, recorded) = packed(scratch.path());

@@ -282,7 +282,7 @@ fn colours_obey_no_color_and_stay_out_of_pipes() {
     assert!(!escapes(&[("CLICOLOR_FORCE", "1"), ("NO_COLOR", "1")]), "NO_COLOR is stronger");
 }
 
-#[test(full)]
+#[test]
 fn every_command_is_in_the_completions_and_the_manual() {
     let store = Store::empty();
     let commands = commands(&store);

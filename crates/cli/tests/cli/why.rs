@@ -167,7 +167,7 @@ fn gdb_goes_to_each_position() {
     }
 }
 
-#[test(full)]
+#[test]
 fn a_value_is_named_by_the_user() {
     let site = built("why/crashes.c", "-g");
     record(&site, "./guest assertion");

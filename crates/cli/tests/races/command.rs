@@ -475,7 +475,7 @@ fn a_trace_that_cannot_be_analysed_is_refused_with_the_remedy() {
     }
 }
 
-#[test(full)]
+#[test]
 fn run_dbi_keeps_the_programs_behaviour_or_says_why_it_cannot_translate() {
     needs::STATIC_LIBC.require();
     let sandbox = Sandbox::new();

@@ -73,9 +73,10 @@ fn a_watchpoint_leads_from_a_failed_rust_test_to_the_guilty_write() {
     expect(&stack, &["limit::guilty", "limit.rs:3"]);
 }
 
-/// Defines `state`, which prints one line with the thread, all general registers and the top of the stack.
+/// Defines `state`, which prints one line with the thread, all general registers and the top of the stack. The
+/// thread pointer names the thread, because gdb gives a new number to one that comes back after its exit.
 const STATE: &str = r#"define state
-printf "state %d", $_thread
+printf "state %lx", $fs_base
 printf " %lx %lx %lx %lx %lx %lx %lx %lx %lx", $rip, $rsp, $rbp, $rax, $rbx, $rcx, $rdx, $rsi, $rdi
 printf " %lx %lx %lx %lx %lx %lx %lx %lx %x", $r8, $r9, $r10, $r11, $r12, $r13, $r14, $r15, $eflags
 printf " %lx %lx %lx %lx\n", ((long *)$rsp)[0], ((long *)$rsp)[1], ((long *)$rsp)[2], (long)counter

@@ -12,7 +12,7 @@ fn expect_checkpoints(list: &str, least: u32) {
     assert!(count >= least, "{list}");
 }
 
-#[test(full)]
+#[test]
 fn the_failed_child_of_a_runner_is_named_listed_and_debugged() {
     let sandbox = recorded("debugger/long_run.c", "$RELIVE record -q -o trace sh -c './program 2 \"a b\"; exit $?'");
     let said = sandbox.shell("$RELIVE replay trace --gdb --gdb-batch --gdb-command run").stderr;

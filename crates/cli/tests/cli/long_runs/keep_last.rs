@@ -4,7 +4,7 @@ use super::{await_turnover, built, expect, expect_end, expect_part, ring_start, 
 use relive_testing::site::{LIMIT, Site, expect_message};
 use relive_testing::timed::{self, TOOL_FAILED};
 
-#[test(full)]
+#[test]
 fn save_leaves_the_program_running_and_a_failing_exit_is_kept() {
     let site = built("steps");
     let mut recorder = start(&site, "./steps exit");

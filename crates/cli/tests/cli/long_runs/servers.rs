@@ -1,18 +1,17 @@
-//! Keeps the end of servers that run under load for ten minutes and then crash.
+//! Keeps the end of servers that run under load and then crash. Under `RELIVE_LONG=1` they run for ten minutes.
 
 use super::{built, expect, expect_end, gdb};
-use relive_testing::needs;
 use relive_testing::site::{LIMIT, Site};
+use relive_testing::{long, needs};
 use std::time::Duration;
-
-const RUN: Duration = Duration::from_mins(10);
 
 /// Leaves the packed trace in `pack`.
 fn crash_under_load(build: &str, server: &str, per_second: u64, status: i32) -> Site {
+    let run = Duration::from_secs(if long() { 600 } else { 40 });
     let site = built("load");
     site.run(build).expect_code(0);
     let recorder = site.start(&format!("ulimit -c 0; relive record --keep-last 10s -o t -- {server}"));
-    site.start(&format!("./load / {} {per_second}", RUN.as_secs() * per_second)).wait(3 * RUN).expect_code(0);
+    site.start(&format!("./load / {} {per_second}", run.as_secs() * per_second)).wait(3 * run + LIMIT).expect_code(0);
     site.run("./load /retire 1 100; ./load / 500 100; ./load /crash 1 100");
     let recorded = recorder.wait(LIMIT).expect_code(status);
     site.run("relive pack t -o pack && rm -r t").expect_code(0);

@@ -42,7 +42,7 @@ fn gdb_begins_at_the_last_snapshot_and_goes_back_beyond_it() {
     expect(&site, &debug, &[&answers[0], &answers[1], &answers[2], "starting at the snapshot"]);
 }
 
-#[test(full)]
+#[test]
 fn trim_makes_a_short_trace_and_leaves_the_original_alone() {
     let site = built("steps");
     let mut recorder = site.start("relive record --level syscall -o t ./steps late");

@@ -69,7 +69,7 @@ pub(super) fn run(name: &str, tier: Tier, settings: &Settings) -> Result<Complet
     reset_terminal_signals(&mut command);
     if tier == Tier::Long && !long() {
         // The test has its turn in an ordinary run, for which nobody has installed the large packages.
-        command.env("RELIVE_LONG", "1").env_remove("RELIVE_TEST_STRICT");
+        command.env_remove("RELIVE_TEST_STRICT");
     }
     let limit = if long() || tier == Tier::Long { LIMIT_LONG } else { LIMIT };
     let started = Instant::now();
