@@ -67,5 +67,5 @@ mod why;
 const RELIVE: &str = env!("CARGO_BIN_EXE_relive");
 
 fn main() -> std::process::ExitCode {
-    run_tests!(|| released::tests().into_iter().chain(languages::tests()).collect())
+    run_tests!(|| released::tests().into_iter().chain(languages::tests()).chain(search::tests()).collect())
 }

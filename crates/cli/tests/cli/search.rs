@@ -1,6 +1,7 @@
 //! Tests `relive replay --search`, and the commands that use its solution.
 
 use relive_testing::needs;
+use relive_testing::runner::{Test, Tier};
 use relive_testing::site::{Site, line_of};
 use relive_testing::timed::Ended;
 use relive_trace::recording::Recording;
@@ -114,29 +115,25 @@ fn a_search_does_not_wait_for_the_parent_of_the_process() {
     assert!(requests.peek().is_some() && requests.all(|line| line.contains("] 0 processes")), "{said}");
 }
 
-#[test(long)]
-fn most_recordings_of_each_kind_are_solved() {
-    for kind in [
-        "stop_flag",
-        "cleared_pointer",
-        "print_once",
-        "double_checked",
-        "queue_length",
-        "last_owner",
-        "setting",
-        "use_after_free",
-    ] {
-        let site = built(&format!("search/{kind}"));
-        let mut solved = 0;
-        for _ in 0..20 {
-            let recorded = diverging(&site, "./p");
-            if site.run("relive replay --search t").stderr.contains("relive: solved") {
-                expect_usable(&site, &recorded);
-                solved += 1;
-            }
+/// One test for each kind of race.
+pub(crate) fn tests() -> impl Iterator<Item = Test> {
+    let kinds = "stop_flag cleared_pointer print_once double_checked queue_length last_owner setting use_after_free";
+    kinds
+        .split(' ')
+        .map(|kind| Test::new(format!("search::most_are_solved::{kind}"), Tier::Long, || most_are_solved(kind)))
+}
+
+fn most_are_solved(kind: &str) -> Result<(), String> {
+    let site = built(&format!("search/{kind}"));
+    let mut solved = 0;
+    for _ in 0..20 {
+        let recorded = diverging(&site, "./p");
+        if site.run("relive replay --search t").stderr.contains("relive: solved") {
+            expect_usable(&site, &recorded);
+            solved += 1;
         }
-        assert!(solved >= 18, "{kind}: {solved} of 20");
     }
+    if solved >= 18 { Ok(()) } else { Err(format!("{solved} of 20 recordings were solved")) }
 }
 
 #[test(full)]

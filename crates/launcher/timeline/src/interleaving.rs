@@ -108,11 +108,13 @@ fn ranked(runs: &[Steps; 2], decisive: usize, on_memory: bool) -> Vec<(usize, (W
 }
 
 /// If some of the `conflicts` are seen to matter, keeps the nearest of those, and the ones that mislead the delayed thread.
+/// A near one that the crashing line reads stays too, because its value may have changed and come back in the passing run.
 fn needed(runs: &[Steps; 2], mut conflicts: Vec<(usize, (Window, Range<u64>))>) -> Vec<(usize, (Window, Range<u64>))> {
     let matters = |(_, (window, bytes)): &(usize, (Window, Range<u64>))| window.matters(runs, bytes);
     if let Some(nearest) = conflicts.iter().find(|conflict| matters(conflict)).map(|&(rank, _)| rank) {
-        conflicts
-            .retain(|it @ (rank, (window, bytes))| *rank == nearest && matters(it) || window.misleads(runs, bytes));
+        conflicts.retain(|it @ (rank, (window, bytes))| {
+            *rank == nearest && (matters(it) || runs[0].is_read_at_crash(bytes)) || window.misleads(runs, bytes)
+        });
     }
     conflicts
 }
@@ -164,6 +166,14 @@ impl Comparison {
 impl Steps {
     fn shown_frame(&self, index: usize) -> Option<&Frame> {
         outside_accessors(self.names.frames(self.all[index].site))
+    }
+
+    /// Whether the crashed thread has read `bytes` last in the line of its crash.
+    fn is_read_at_crash(&self, bytes: &Range<u64>) -> bool {
+        let Some(crash) = self.all.iter().position(|step| step.op == Op::Crash) else { return false };
+        let is_read = |step: &Step| step.op == Op::Read && step.actor == self.all[crash].actor && step.touches(bytes);
+        let line = |index| self.shown_frame(index).map(short_location);
+        self.all[..crash].iter().rposition(is_read).and_then(line).is_some_and(|read| Some(read) == line(crash))
     }
 
     fn row(&self, index: usize, decisive: usize) -> Row {

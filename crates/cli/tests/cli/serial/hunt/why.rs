@@ -77,31 +77,45 @@ fn a_failure_with_another_cause_is_not_blamed_on_the_schedule() {
 }
 
 /// The column `guilty lines` has groups such as `35|36`. The interleavings must have a line of each group.
+fn expect_most_guilty_lines(level: u32) {
+    let mut missed = Vec::new();
+    for row in GUESTS.lines().skip(1).map(|line| line.split('\t').collect::<Vec<_>>()) {
+        let compiler = match row[0].rsplit('.').next() {
+            Some("rs") => "rustc --edition 2024 -Copt-level=",
+            Some("cpp") => "g++ -pthread -O",
+            _ => "gcc -pthread -O",
+        };
+        let sandbox = Sandbox::new();
+        succeeds(&sandbox, &format!("{compiler}{level} -g $GUESTS/hunt/{} -o program", row[0]));
+        let (_, result) = hunt(&sandbox, "--why -j2 ./program");
+        let named: Vec<String> = ["failing", "passing"]
+            .iter()
+            .flat_map(|run| steps(&result, run))
+            .map(|step| step["line"].to_string())
+            .collect();
+        let is_named = row[3].split(' ').all(|group| group.split('|').any(|line| named.iter().any(|it| it == line)));
+        let schedule = &result["failure"]["why"]["schedule"];
+        if !is_named || schedule["minimal"] != true || schedule["preemptions"].as_u64() > Some(3) {
+            missed.push(row[0]);
+        }
+    }
+    assert!(missed.len() <= 4, "at level {level}: {missed:?}");
+}
+
 #[test(long)]
 fn the_guilty_lines_of_most_guests_are_named() {
-    for level in [0, 2] {
-        let mut missed = Vec::new();
-        for row in GUESTS.lines().skip(1).map(|line| line.split('\t').collect::<Vec<_>>()) {
-            let compiler = match row[0].rsplit('.').next() {
-                Some("rs") => "rustc --edition 2024 -Copt-level=",
-                Some("cpp") => "g++ -pthread -O",
-                _ => "gcc -pthread -O",
-            };
-            let sandbox = Sandbox::new();
-            succeeds(&sandbox, &format!("{compiler}{level} -g $GUESTS/hunt/{} -o program", row[0]));
-            let (_, result) = hunt(&sandbox, "--why -j2 ./program");
-            let named: Vec<String> = ["failing", "passing"]
-                .iter()
-                .flat_map(|run| steps(&result, run))
-                .map(|step| step["line"].to_string())
-                .collect();
-            let is_named =
-                row[3].split(' ').all(|group| group.split('|').any(|line| named.iter().any(|it| it == line)));
-            let schedule = &result["failure"]["why"]["schedule"];
-            if !is_named || schedule["minimal"] != true || schedule["preemptions"].as_u64() > Some(3) {
-                missed.push(row[0]);
-            }
-        }
-        assert!(missed.len() <= 4, "at level {level}: {missed:?}");
-    }
+    expect_most_guilty_lines(0);
+}
+
+#[test(long)]
+fn the_guilty_lines_of_most_optimised_guests_are_named() {
+    expect_most_guilty_lines(2);
+}
+
+#[test(full)]
+fn the_write_that_a_failing_run_never_makes_is_shown() {
+    let sandbox = Sandbox::new();
+    succeeds(&sandbox, "gcc -pthread -O2 -g \"$GUESTS\"/hunt/stale_length.c");
+    let (_, result) = hunt(&sandbox, "--why ./a.out");
+    assert!(steps(&result, "passing").iter().any(|step| step["line"] == 33), "{result}");
 }
