@@ -18,15 +18,17 @@ use std::ops::Range;
 const PAGE_BYTES: usize = 4096;
 /// The runtime's library and its stubs. A core file has them for the backtraces of the other levels.
 const RUNTIME: Range<u64> = 0x7FDF_FF00_0000..0x7FE0_4000_0000;
+/// These guests are nearly always inside `vfork` or `fork`, where no snapshot or checkpoint may be taken. They do not rotate.
+const FORKING: [&str; 2] = ["exec_fail", "forks_and_streams"];
 
 /// One test for each guest whose whole run is recorded at the syscall level.
 pub(crate) fn tests() -> impl Iterator<Item = Test> {
     let suits =
         |guest: &&Guest| Mode::Syscall.suits(guest) && guest.stop.is_none() && guest.replay != Promise::Beginning;
-    registry::guests()
-        .iter()
-        .filter(suits)
-        .map(|guest| Test::new(format!("cuts::{}", guest.name), Tier::Matrix, move || check(guest)))
+    registry::guests().iter().filter(suits).map(|guest| {
+        let tier = if FORKING.contains(&&*guest.name) { Tier::Full } else { Tier::Matrix };
+        Test::new(format!("cuts::{}", guest.name), tier, move || check(guest))
+    })
 }
 
 fn check(guest: &Guest) -> Result<(), String> {

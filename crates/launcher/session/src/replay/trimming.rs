@@ -12,8 +12,9 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-/// Each attempt replays the whole trace, and begins twice as many marks earlier as the one before.
-const ATTEMPTS_MAX: u32 = 8;
+/// Each attempt replays the whole trace, and begins twice as many marks earlier as the one before. There are this
+/// many, or more if the marks are denser than usual, so that the attempts reach equally far back.
+const ATTEMPTS: u32 = 8;
 
 /// Why a trace was not trimmed.
 #[derive(Debug, thiserror::Error)]
@@ -57,8 +58,12 @@ impl Replayer {
         let mut source = self.silent();
         let cuts = source.cuts_before(keep)?;
         let snapshots = target.join("snapshots");
-        for attempt in 0..ATTEMPTS_MAX {
+        let reach = MARK_INTERVAL * (1 << (ATTEMPTS - 1));
+        for attempt in 0..=cuts.len().next_power_of_two().ilog2() {
             let cut = cuts[((1 << attempt) - 1).min(cuts.len() - 1)];
+            if attempt >= ATTEMPTS && Duration::from_micros(cuts[0] - cut) > reach {
+                break;
+            }
             log::debug!("cutting at {cut} microseconds");
             private_folder::create(&snapshots).map_err(CutError::from)?;
             source.instrument.cut = Some((snapshots.clone(), cut));

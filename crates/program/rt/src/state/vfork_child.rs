@@ -85,6 +85,11 @@ pub(crate) fn child() -> Option<&'static VforkChild> {
     child.is_running().then_some(child)
 }
 
+/// Whether any thread of the process has such a child now.
+pub(crate) fn is_any_running() -> bool {
+    RUNNING.load(Ordering::Relaxed) != 0
+}
+
 /// Whether the caller is a `vfork` child.
 #[inline]
 pub fn is_child() -> bool {

@@ -10,7 +10,7 @@ use super::super::queue::{self, Queue};
 use super::super::{driven, natively, replaying};
 use super::{libc_ids, link};
 use crate::state::thread::{self, Thread};
-use crate::state::{control, log, protection_keys};
+use crate::state::{control, log, protection_keys, vfork_child};
 use crate::tools::dbi;
 use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release, SeqCst};
 use core::sync::atomic::{AtomicBool, AtomicU32};
@@ -207,9 +207,10 @@ fn gather(runner: &Thread) -> bool {
 pub(super) fn take(runner: &Thread) {
     let mask = syscall::block_signals();
     let own = control::pid();
-    let is_possible = !HAS_UNCOPIED_MEMORY.load(Relaxed) && !runner.vfork.is_running();
+    // A `vfork` child would come back as a thread, and its exit would end the copy. One may also begin during `gather`.
+    let is_possible = !HAS_UNCOPIED_MEMORY.load(Relaxed) && !vfork_child::is_any_running();
     if let Some(state) = copyable_state().filter(|_| is_possible) {
-        let is_gathered = gather(runner);
+        let is_gathered = gather(runner) && !vfork_child::is_any_running();
         let mut first = FIRST.lock();
         let pid = if is_gathered { fork_sibling() } else { -1 };
         let suspended = core::mem::take(&mut *first);
