@@ -6,7 +6,7 @@
 #include <atomic>
 #include <cstring>
 #include <thread>
-
+#pragma GCC optimize("no-devirtualize") // At -O2 the call would become direct, and the bug would be gone.
 namespace {
 
 unsigned sums[2];
