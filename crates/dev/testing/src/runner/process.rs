@@ -68,7 +68,7 @@ pub(super) fn run(name: &str, tier: Tier, settings: &Settings) -> Result<Complet
     command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH")?));
     reset_terminal_signals(&mut command);
     if tier == Tier::Long && !long() {
-        // The test has its turn in an ordinary run, for which nobody has installed the large packages.
+        // The seed has chosen this test, but only `RELIVE_LONG=1` installs its large packages.
         command.env_remove("RELIVE_TEST_STRICT");
     }
     let limit = if long() || tier == Tier::Long { LIMIT_LONG } else { LIMIT };
