@@ -164,7 +164,14 @@ fn chunks_that_one_thread_runs_are_concurrent() {
         racy(&site, construct, "weight");
     }
     racy(&built("gcc -fopenmp $G/omp_teams.c"), "", "arrivals");
-    racy(&built("gcc -fopenmp $G/omp_target_teams.c"), "", "visits");
+}
+
+#[test(full)]
+fn teams_race_on_a_variable_that_shares_a_cache_line_with_their_frames() {
+    let site = built("gcc -fopenmp $G/omp_target_teams.c");
+    for offset in ["0", "16", "32", "48"] {
+        racy(&site, offset, "visits");
+    }
 }
 
 #[test(full)]

@@ -11,7 +11,7 @@
 
 use crate::clock::{Clock, LowWater};
 use crate::finding::Kind;
-use crate::lines::{LINE_BYTES, split_lines};
+use crate::lines::{bytes_of, LINE_BYTES, split_lines};
 use crate::mix::Table;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -204,13 +204,6 @@ impl AccessTracker {
             |watched: &Watched| size_of::<(u64, Watched)>() + watched.accesses.capacity() * size_of::<Remembered>();
         self.lines.values().map(of).sum::<usize>() + self.records.allocation_size()
     }
-}
-
-/// The bytes of a line that lie in a range.
-fn bytes_of(line: u64, range: &Range<u64>) -> u64 {
-    let start = line * LINE_BYTES;
-    let part = range.start.max(start)..range.end.min(start.saturating_add(LINE_BYTES));
-    split_lines(part).map(|(_, bytes)| bytes).next().unwrap_or(0)
 }
 
 impl Watched {

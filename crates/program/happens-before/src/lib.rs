@@ -48,7 +48,7 @@ pub use epoch::{Epoch, THREADS_MAX};
 pub use finding::{Kind, Race};
 pub use frontier::{Frontier, Order, Precedence};
 pub use history::{History, StickyRead, StickyThresholds, ThreadReads};
-pub use lines::{LINE_BYTES, Line, ranges, split_lines};
+pub use lines::{LINE_BYTES, Line, bytes_of, ranges, split_lines};
 pub use mix::{Mix, Table};
 pub use variable_map::VariableMap;
 pub use variables::Variables;

@@ -29,6 +29,14 @@ pub fn split_lines(range: Range<u64>) -> impl Iterator<Item = (u64, u64)> {
     })
 }
 
+/// The mask of those bytes of `line` that lie in `range`.
+#[must_use]
+pub fn bytes_of(line: u64, range: &Range<u64>) -> u64 {
+    let start = line * LINE_BYTES;
+    let part = range.start.max(start)..range.end.min(start.saturating_add(LINE_BYTES));
+    split_lines(part).map(|(_, bytes)| bytes).next().unwrap_or(0)
+}
+
 /// The inverse of [`split_lines`]: converts a line's byte mask to address ranges, in ascending order.
 pub fn ranges(line: u64, bytes: u64) -> impl Iterator<Item = Range<u64>> {
     let mut at = 0;

@@ -11,7 +11,7 @@
 use crate::tls;
 use alloc::collections::BTreeMap;
 use core::ops::Range;
-use relive_happens_before::{Epoch, LINE_BYTES, Line};
+use relive_happens_before::{Epoch, LINE_BYTES, Line, bytes_of};
 use relive_rt::state::thread;
 
 /// The most lines of one loop that are remembered.
@@ -138,8 +138,10 @@ impl Chunks {
         if self.segment.replace(segment) != Some(segment) {
             self.lines.clear();
         }
-        for line in lines.iter().filter(|line| !frames.contains(&(line.number * LINE_BYTES))) {
-            if self.lines.len() == LINES_MAX && !self.lines.contains_key(&line.number) {
+        for line in lines {
+            // The line at the top of the frames may also hold the caller's variables.
+            let shared = !bytes_of(line.number, &frames);
+            if shared == 0 || self.lines.len() == LINES_MAX && !self.lines.contains_key(&line.number) {
                 continue;
             }
             let touched = self.lines.entry(line.number).or_default();
@@ -153,7 +155,7 @@ impl Chunks {
             touched.by_last[0] |= line.read;
             touched.by_last[1] |= line.written;
             let [read, written] = if running.has_locked(chunk) { touched.by_unlocked } else { touched.by_earlier };
-            let bytes = line.written & (read | written) | line.read & written;
+            let bytes = (line.written & (read | written) | line.read & written) & shared;
             if bytes != 0 {
                 conflict(line.number, bytes);
             }
