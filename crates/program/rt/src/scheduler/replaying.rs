@@ -199,6 +199,11 @@ pub(crate) fn give_up_run(thread: &Thread) {
     thread.serial.replaying.replace(State::NEW);
 }
 
+/// Drops the remaining switches of a thread that will run no more of the program, but has yet to end its process.
+pub(crate) fn drop_switches(thread: &Thread) {
+    thread.serial.replaying.next.set(None);
+}
+
 /// Waits until `turn` is at `ticket`. Returns `false` if it never will be.
 pub(super) fn await_ticket(thread: &Thread, turn: &Turn, ticket: u64, is_shared: bool) -> bool {
     let bell = &turn.bells[ticket as usize % BELLS];

@@ -175,6 +175,8 @@ fn forward_exit_of(child: u32) -> ! {
         true
     });
     own.replay.slot().state.store(state::ENDED, Ordering::Release);
+    // The other threads are parked, so none would switch back to this one.
+    crate::scheduler::drop_switches(own);
     // Let the signals that are sent to end the replay terminate this process.
     (1..=64).filter(|&number| number != SIGSYS).for_each(set_default);
     syscall::set_signal_mask(0);
