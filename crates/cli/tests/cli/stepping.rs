@@ -146,7 +146,7 @@ fn a_parallel_recording_takes_a_second_signal_during_a_delivery() {
 
 #[test(long)]
 fn a_signal_arrives_at_the_entry_of_each_system_call() {
-    for level in ["--level=sync", "--level=serial"] {
+    for level in ["--level=sync", "--level=serial", "--level=syscall"] {
         check(Some(level), at_system_calls, usize::MAX, &["raise", "kill", "contended_mutex"]);
     }
 }
