@@ -2,27 +2,25 @@
 //! the printing of the result to its caller.
 
 mod job;
-pub(crate) mod json;
-mod text;
 
 use crate::exit::{self, ExitWith};
 use crate::open::process;
 use crate::timeline::blocked;
-use crate::{describe, embedded, output};
+use crate::{describe, embedded};
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use relive_analyses::why::{self, Explanation, Progress, Question, WhyError};
+pub(crate) use relive_analyses::why::{Cause, Detail, Finding, json};
 use relive_checkpoints::arguments::arguments_of;
 use relive_processes::launch::supervise::Outcome;
 use relive_session::replay::{Allow, Replayer};
 use relive_store::failure::{FailedProcess, crashed_process, describe_process, failed_process};
 use relive_timeline::locks::Report;
+use relive_trace::control::debugger::Moment;
 use relive_trace::layout::fatal::is_crash_signal;
 use relive_trace::layout::stop;
 use relive_trace::recording::{End, Recording};
-use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
-pub(crate) use text::Detail;
+use std::path::Path;
 
 /// What to explain, and how.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,6 +31,8 @@ pub(crate) struct Request<'a> {
     pub(crate) rank: Option<u32>,
     /// The variable or address to follow.
     pub(crate) value: Option<&'a str>,
+    /// The moment to start from, in place of the failure.
+    pub(crate) at: Option<Moment>,
     pub(crate) allow: Allow,
     /// No chain is followed beyond this time.
     pub(crate) deadline: Option<std::time::Instant>,
@@ -40,31 +40,10 @@ pub(crate) struct Request<'a> {
     pub(crate) quiet: bool,
 }
 
-/// The answer. [`Cause::lines`] and [`Cause::json`] render it.
-#[derive(Debug)]
-pub(crate) struct Cause {
-    /// The trace, as the commands in the answer name it.
-    pub(crate) trace: PathBuf,
-    pub(crate) process: FailedProcess,
-    /// The trace has other processes, so those commands need `--process`.
-    has_others: bool,
-    /// The rank of that process, if `trace` is a job.
-    rank: Option<u32>,
-    pub(crate) finding: Finding,
-    /// The waits that the process has left behind, if it has failed by itself.
-    left: Option<Report>,
-}
-
-#[derive(Debug)]
-pub(crate) enum Finding {
-    /// The process exited with status 0.
-    NoFailure {
-        /// Another process, which has crashed.
-        crashed: Option<u32>,
-    },
-    /// It was ended from outside.
-    Hang(Box<Report>),
-    Explained(Box<Explanation>),
+impl Request<'_> {
+    fn is_about_failure(&self) -> bool {
+        self.value.is_none() && self.at.is_none()
+    }
 }
 
 /// Explains the failure of the trace in `folder`.
@@ -74,7 +53,8 @@ pub(crate) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
 
 /// Like [`find`], for the trace of one program or of one of the ranks of a `job`.
 fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>) -> Result<Cause> {
-    let fail = || format!("explain the failure in {}", folder.display());
+    let subject = if request.at.is_some() { "position" } else { "failure" };
+    let fail = || format!("explain the {subject} in {}", folder.display());
     let canonical = std::fs::canonicalize(folder).with_context(fail)?;
     let replayer = Replayer::open(&canonical, &embedded::runtime()?, request.allow)?;
     let recording = replayer.recording();
@@ -94,9 +74,9 @@ fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>
     let has_threads = recording.process(number).is_some_and(|process| process.threads.len() > 1);
     let is_worth_a_look = has_threads && job.is_none() && !blocked::is_long(recording);
     let mut left = None;
-    let finding = if request.value.is_none() && process.outcome == Some(Outcome::Exited(0)) {
+    let finding = if request.is_about_failure() && process.outcome == Some(Outcome::Exited(0)) {
         Finding::NoFailure { crashed: crashed_process(recording, &canonical) }
-    } else if request.value.is_none() && !has_ended_itself {
+    } else if request.is_about_failure() && !has_ended_itself {
         crate::missing::report_dropped(folder, "is unknown, such as where a lock was taken");
         let report = blocked::report(&canonical, request.allow)?;
         // Where the threads were when the recording stopped says nothing about a later hang.
@@ -142,8 +122,8 @@ fn explain(
     bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
     let progress = |progress| show(&bar, progress);
     let aborts_job = job.and_then(job::Start::abort).is_some();
-    let question =
-        Question { process, aborts_job, value: request.value, deadline: request.deadline, progress: &progress };
+    let Request { value, at, deadline, .. } = *request;
+    let question = Question { process, aborts_job, value, at, deadline, progress: &progress };
     let mut explained = why::explain(replayer, &question);
     if let (Ok(explanation), Some(job)) = (&mut explained, job)
         && let Err(interrupted) = job.cross_ranks(explanation, &question, &bar)
@@ -169,7 +149,7 @@ fn waits_behind(
     folder: &Path,
     request: &Request<'_>,
 ) -> Result<Option<Report>> {
-    if request.value.is_some() {
+    if !request.is_about_failure() {
         return Ok(None);
     }
     if is_by_runtime(explanation) {
@@ -200,32 +180,4 @@ fn show(bar: &ProgressBar, progress: Progress) {
     };
     bar.set_message(what);
     crate::progress::advance(bar, done, all.max(1));
-}
-
-impl Cause {
-    fn debug_command(&self) -> String {
-        match self.rank {
-            Some(_) if !self.has_others || self.crosses_ranks() => self.command_with(&["replay", "--gdb"], &[]),
-            _ => self.command(&["replay", "--gdb"]),
-        }
-    }
-
-    fn crosses_ranks(&self) -> bool {
-        let Finding::Explained(explanation) = &self.finding else { return false };
-        explanation.chains.iter().flat_map(|chain| &chain.links).any(|link| link.site.rank != explanation.site.rank)
-    }
-
-    /// A command of relive with `words`, for this trace and process.
-    fn command(&self, words: &[&str]) -> String {
-        let number = self.process.number.to_string();
-        let process: &[&str] = if self.has_others { &["--process", &number] } else { &[] };
-        let rank = self.rank.map(|rank| format!("--rank={rank}"));
-        self.command_with(words, &[process, rank.as_deref().as_slice()].concat())
-    }
-
-    fn command_with(&self, words: &[&str], process: &[&str]) -> String {
-        let is_like_option = self.trace.as_os_str().as_encoded_bytes().starts_with(b"-");
-        let trace = if is_like_option { Path::new(".").join(&self.trace) } else { self.trace.clone() };
-        output::command(["relive"].iter().chain(words).chain(process).map(OsStr::new).chain([trace.as_os_str()]))
-    }
 }

@@ -7,7 +7,9 @@ use crate::timeline::blocked;
 use crate::timeline::ranks::Ranks;
 use anyhow::{Context, Result, bail};
 use indicatif::ProgressBar;
-use relive_analyses::why::{Action, Chain, End, Explanation, Question, Received, Sent, WhyError, follow_sent};
+use relive_analyses::why::{
+    Action, Chain, End, Explanation, Question, Received, Sent, WhyError, follow_sent, outstanding,
+};
 use relive_processes::launch::supervise::Outcome;
 use relive_session::mpi::JobTrace;
 use relive_store::failure::describe_process;
@@ -18,8 +20,6 @@ use std::path::Path;
 
 /// A chain ends after this many messages.
 const MESSAGES_MAX: usize = 16;
-/// A contribution stands out if it is this many times as large as all others together.
-const DOMINANCE: f64 = 10.0;
 
 /// The rank in which the explanation starts.
 pub(super) struct Start<'a> {
@@ -33,7 +33,7 @@ pub(super) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
     let failed = ranks.trace.failed_first().map(|(rank, _)| rank);
     let rank = request.rank.or(failed).unwrap_or(0);
     let recorded = ranks.trace.rank_folder(rank)?;
-    let cause = if failed.is_some() || request.value.is_some() || request.process.is_some() {
+    let cause = if failed.is_some() || !request.is_about_failure() || request.process.is_some() {
         in_process(&ranks.folder(rank)?, request, Some(&Start { ranks, rank }))?
     } else {
         let mut process =
@@ -58,20 +58,6 @@ fn is_writer(messages: &Messages, index: usize, rank: u32, received: &Received) 
     let call = &messages.calls[index];
     let [before, after] = received.steps;
     call.rank == rank && call.thread == received.thread && call.begin <= Some(after) && call.end > Some(before)
-}
-
-/// The index of the only contribution that equals the result, or that outweighs the others.
-fn outstanding(contributions: &[(Chain, Vec<u8>)], result: &[u8]) -> Option<usize> {
-    let equal: Vec<usize> = (0..contributions.len()).filter(|&index| contributions[index].1 == result).collect();
-    if let [only] = equal[..] {
-        return Some(only);
-    }
-    let size = |(chain, _): &(Chain, Vec<u8>)| Some(chain.links.first()?.value.as_ref()?.parse::<f64>().ok()?.abs());
-    let sizes: Vec<f64> = contributions.iter().map(size).collect::<Option<_>>()?;
-    let largest = (0..sizes.len()).max_by(|&one, &other| sizes[one].total_cmp(&sizes[other]))?;
-    let others: f64 = sizes[..largest].iter().chain(&sizes[largest + 1..]).sum();
-    (equal.is_empty() && others.is_finite() && (sizes[largest].is_nan() || sizes[largest] > DOMINANCE * others))
-        .then_some(largest)
 }
 
 impl Start<'_> {

@@ -7,8 +7,10 @@ use crate::open::{self, Needs};
 use crate::output;
 use anyhow::Result;
 use clap::Args;
+use relive_checkpoints::position;
 use relive_processes::launch::supervise::Outcome;
 use relive_session::replay::Allow;
+use relive_trace::control::debugger::Moment;
 use std::path::PathBuf;
 
 /// The exit status if the trace has a failure.
@@ -18,18 +20,23 @@ const FOUND: u8 = 66;
 #[derive(Debug, Args)]
 #[command(
     after_help = "The exit status is 66 if the process failed, and 0 if it did not. It is 125 if the trace can't \
-be replayed to the failure, the value does not exist, or relive itself fails; and 128+S if signal S interrupted it."
+be replayed to the failure, the value or position does not exist, or relive itself fails; and 128+S if signal S interrupted it."
 )]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags of the command line")]
 pub(crate) struct WhyArgs {
     /// The trace: a folder, a packed trace, or a name in the trace folder [default: the latest]
     trace: Option<PathBuf>,
-    /// Follow this variable or address back from the failure, or from the exit
+    /// Follow this variable or address back from the failure, the exit, or the position of --at
     ///
-    /// A name is that of a global, or of a local of the failing thread. It may select a part, as in
+    /// A name is that of a global, or of a local of the running thread. It may select a part, as in
     /// `queue->items[2].size`. An address has the form 0x4010 or 0x4010:BYTES.
     #[arg(long, value_name = "NAME-OR-ADDRESS")]
     value: Option<String>,
+    /// Start at this position, as `relive log` or `relive why` prints it [default: the failure, or the exit]
+    ///
+    /// Without --value, follow the value that is stored there, or else the test that led there.
+    #[arg(long, value_name = "POSITION", value_parser = position::parse_argument)]
+    at: Option<Moment>,
     /// Explain this process: a number from `relive ps`, or a program's name [default: the one in which the failure began]
     #[arg(long, value_name = "PROCESS")]
     process: Option<String>,
@@ -54,14 +61,14 @@ pub(crate) struct WhyArgs {
 
 /// Prints the answer and returns the exit status.
 pub(super) fn run(options: &WhyArgs) -> Result<u8> {
-    let WhyArgs { rank, quiet, .. } = *options;
+    let WhyArgs { rank, at, quiet, .. } = *options;
     let process = options.process.as_deref();
     let allow = Allow { processor: options.allow_processor, other_data: options.other_data.is_allowed, rebuilt: false };
     let folder = open::find_to_replay(options.trace.as_deref())?;
     let folder = if relive_trace::job::is_job(&folder) { folder } else { open::select(folder, rank, Needs::Recorded)? };
     let mut cause = cause::find(
         &folder,
-        &Request { process, rank, value: options.value.as_deref(), allow, deadline: None, quiet },
+        &Request { process, rank, value: options.value.as_deref(), at, allow, deadline: None, quiet },
     )?;
     if let Some(named) = &options.trace {
         cause.trace.clone_from(named);

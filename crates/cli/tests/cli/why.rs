@@ -263,3 +263,22 @@ fn a_failure_after_the_size_limit_is_blamed_on_the_limit() {
         assert!(report.contains("the recording ends early: it reached its time or size limit"), "{command}: {report}");
     }
 }
+
+#[test(full)]
+fn a_chain_starts_at_a_position() {
+    let site = built("why/crashes.c", "-g");
+    record(&site, "./guest");
+    let answer = site.json("relive why --json --value result T");
+    let store = links(&answer)[1]["position"].as_str().unwrap();
+    let answer = site.json(&format!("relive why --json --at '[{store}]' T"));
+    assert!(answer["failure"].is_null() && answer["at"]["position"] == store, "{answer}");
+    let found: Value = links(&answer).iter().map(|it| json!([it["kind"], it["variable"], it["value"]])).collect();
+    assert_eq!(found, json!([["stored", "result", "42"], ["read", "number", "1"]]));
+    assert_eq!(links(&site.json(&format!("relive why --json --at {store} --value argc T")))[0]["value"], "1");
+    for position in ["0:1", "100:1", "99999999999:1", "99999999999:0"] {
+        expect_message(&site.run(&format!("relive why --at {position} T")).expect_code(125), &["no such position"]);
+    }
+    record(&site, "sh -c './guest assertion; true'");
+    let call = why(&site, "--process guest T")["failure"]["position"].clone();
+    expect_marked_links(&why(&site, &format!("--process guest --at {call} T")), "crashes.c", "assertion");
+}

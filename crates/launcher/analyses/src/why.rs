@@ -3,20 +3,25 @@
 //! Reading order: `report`, `start`, `follow`, `past`. `docs/internals/why.md` describes the design.
 
 mod buffered;
+mod cause;
 mod condition;
 mod follow;
 mod go;
+pub mod json;
 mod layout;
 mod naming;
 mod past;
+mod position;
 mod report;
 mod sent;
 mod start;
+mod text;
 mod value;
 mod visited;
 
 use crate::logical::{self, LogicalError, Reader};
 pub use buffered::{Reordering, reordering};
+pub use cause::{Cause, Finding};
 use layout::Layout;
 use naming::Namer;
 use past::Past;
@@ -32,12 +37,13 @@ use relive_store::failure::FailedProcess;
 use relive_trace::control::debugger::Moment;
 use relive_trace::layout::fatal::is_crash_signal;
 pub use report::{Action, Chain, End, Explanation, Failure, Link, Received, Site};
-pub use sent::{Sent, follow_sent};
+pub use sent::{Sent, follow_sent, outstanding};
 use std::cell::RefCell;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Instant;
+pub use text::Detail;
 pub use visited::{Scene, scene_at};
 
 /// The exit status of a Rust program or test that has panicked.
@@ -63,6 +69,14 @@ pub enum WhyError {
     /// This signal has ended the search.
     #[error("interrupted by signal {0}")]
     Interrupted(i32),
+    /// The user's position is not one of the process.
+    #[error(
+        "the process has no such position; take one from `relive log` or `relive why`, with its --process and --rank"
+    )]
+    NoSuchMoment,
+    /// The trace has only a later part of the run.
+    #[error("that position lies before the first snapshot; record with a longer --keep-last")]
+    BeforeSnapshot,
     /// The user's name stands for no value.
     #[error("find {value:?}: {cause}")]
     Lookup {
@@ -83,7 +97,7 @@ pub enum WhyError {
         size: u64,
     },
     /// The value is not in the memory of the process.
-    #[error("read {value:?}: the address {address:#x} is not mapped at the failure; name the pointer to it instead")]
+    #[error("read {value:?}: the address {address:#x} is not mapped at that moment; name the pointer to it instead")]
     Unmapped {
         /// The name.
         value: String,
@@ -110,6 +124,8 @@ pub struct Question<'a> {
     pub aborts_job: bool,
     /// The variable or address to follow, in place of the value that the failure suggests.
     pub value: Option<&'a str>,
+    /// The moment to start from, in place of the failure.
+    pub at: Option<Moment>,
     /// No chain is followed beyond this time.
     pub deadline: Option<Instant>,
     /// Is called many times a second.
@@ -197,8 +213,10 @@ fn examine<'a>(
 ) -> Result<Explanation, WhyError> {
     let arguments = inspector.arguments();
     let entry = inspector.entry_point()?.unwrap_or(0);
-    let ending = replay_to_failure(replayer, &mut inspector, question, entry)?;
-    let last = inspector.present()?;
+    let (ending, last) = match question.at {
+        Some(at) => (Ending::Position, position::reach(replayer, &mut inspector, at)?),
+        None => (replay_to_failure(replayer, &mut inspector, question, entry)?, inspector.present()?),
+    };
 
     inspector.on_search = Box::new(move |clock| progress(Progress::Searching(clock, last.at.clock)));
     let layout = Layout::new(replayer, inspector.mappings()?);
@@ -212,6 +230,7 @@ fn examine<'a>(
     let namer = Namer::new(replayer.recording(), &layout, &options, reader);
     let past = &mut Past::new(inspector, layout);
     let start = match ending {
+        Ending::Position => position::start(&last),
         Ending::Signal(signal) => {
             let step = past.step_before(last.thread, Moment::after(last.at.clock))?;
             start::of_signal(past, &namer, step.ok_or(EngineError::Unrepeatable)?, &last, signal)?
@@ -231,7 +250,7 @@ fn examine<'a>(
         chains.push(value::chain(past, &namer, &start.step, text)?);
     } else if start.failure != Failure::Exit || has_threads || past.inspector.is_of_rank() {
         past.inspector.deadline = question.deadline;
-        let found = start::chains(past, &start);
+        let found = start::chains(past, &namer, &start);
         let is_late = past.inspector.is_late();
         past.inspector.deadline = None;
         let found = match found {
@@ -304,4 +323,6 @@ enum Ending {
     /// Before the last instruction. The signal was blocked, or the stack had no room for the runtime's handler.
     UnhandledSignal(u32),
     Other(Failure),
+    /// Where the user has asked for.
+    Position,
 }

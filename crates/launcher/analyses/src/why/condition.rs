@@ -27,7 +27,12 @@ pub(super) fn of_call(past: &mut Past<'_>, call: &Step) -> Result<Vec<RawChain>,
             return Ok(vec![chain]);
         }
     }
-    let Some(test) = last_test(past, call, 0)? else { return Ok(Vec::new()) };
+    of_path(past, call)
+}
+
+/// Follows the last test before `step`.
+pub(super) fn of_path(past: &mut Past<'_>, step: &Step) -> Result<Vec<RawChain>, EngineError> {
+    let Some(test) = last_test(past, step, 0)? else { return Ok(Vec::new()) };
     let mut chains = operands(past, &test)?;
     if chains.len() > 1 {
         // One side of a comparison is often a literal.

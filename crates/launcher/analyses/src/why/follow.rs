@@ -67,9 +67,13 @@ pub(super) fn freed(past: &mut Past<'_>, free: &HeapCall) -> Result<RawChain, En
 
 /// Follows the value that `slot` has before `step`.
 pub(super) fn follow(past: &mut Past<'_>, step: &Step, slot: Slot, is_pointer: bool) -> Result<RawChain, EngineError> {
-    let mut follower = Follower { past, links: Vec::new(), is_pointer, crosses_threads: false, whole: None };
+    let follower = Follower { past, links: Vec::new(), is_pointer, crosses_threads: false, whole: None };
+    finish(follower, Next::Value(Box::new(*step), slot))
+}
+
+fn finish(mut follower: Follower<'_, '_>, mut next: Next) -> Result<RawChain, EngineError> {
+    let is_pointer = follower.is_pointer;
     follower.past.steps_seen = 0;
-    let mut next = Next::Value(Box::new(*step), slot);
     let mut writers = 0;
     let end = loop {
         writers += 1;
@@ -84,6 +88,17 @@ pub(super) fn follow(past: &mut Past<'_>, step: &Step, slot: Slot, is_pointer: b
         };
     };
     Ok(RawChain { links: follower.links, end, is_pointer, crosses_threads: follower.crosses_threads })
+}
+
+/// Follows the value that `store` writes to `slot`.
+pub(super) fn follow_store(past: &mut Past<'_>, store: &Step, slot: Slot) -> Result<RawChain, EngineError> {
+    let mut link = RawLink::new(Action::Stored, store.at, slot);
+    if let Some(after) = past.step_after(store)? {
+        link.value = past.value(&after, slot)?;
+    }
+    let mut follower = Follower { past, links: vec![link], is_pointer: false, crosses_threads: false, whole: None };
+    let next = follower.through_instruction(store, slot)?;
+    finish(follower, next)
 }
 
 /// If `chain` ends at the allocation of a block that was freed before the moment `used`, adds that to it.

@@ -108,6 +108,14 @@ impl<'a> Past<'a> {
         }
     }
 
+    /// Goes past the instruction of `step`, which is no branch. Returns `None` if it faults.
+    pub(super) fn step_after(&mut self, step: &Step) -> Result<Option<Step>, EngineError> {
+        match self.inspector.go_to(Moment { ip: step.instruction.next_ip(), ..step.at }) {
+            Err(EngineError::Unrepeatable) => Ok(None),
+            reached => reached.map(Some),
+        }
+    }
+
     /// The last time before `step` at which its thread was at one of `instructions`.
     pub(super) fn last_execution(&mut self, step: &Step, instructions: Vec<u64>) -> Result<Option<Step>, EngineError> {
         let sought = Sought { instructions, thread: Some(step.thread), ..Sought::default() };

@@ -71,6 +71,8 @@ pub enum Failure {
     Exit,
     /// Its recording ends before it did.
     Unfinished,
+    /// Nothing: the user has asked about this position.
+    Position,
 }
 
 /// One execution of one instruction.

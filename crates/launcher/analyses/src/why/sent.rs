@@ -10,6 +10,9 @@ use relive_checkpoints::EngineError;
 use relive_checkpoints::operands::Slot;
 use relive_session::replay::Replayer;
 
+/// A contribution stands out if it is this many times as large as all others together.
+const DOMINANCE: f64 = 10.0;
+
 /// A value in the buffer of an MPI call.
 #[derive(Clone, Copy, Debug)]
 pub struct Sent<'a> {
@@ -56,4 +59,18 @@ pub fn follow_sent(replayer: Replayer, sent: &Sent<'_>, question: &Question<'_>)
         raw.links.splice(..raw.links.len().min(1), [RawLink::new(Action::Sent, call.at, slot)]);
         Ok((namer.chain(past, &raw, Some(("", sent.received.scalar.clone())))?, contents))
     })
+}
+
+/// The index of the only contribution that equals the result, or that outweighs the others.
+pub fn outstanding(contributions: &[(Chain, Vec<u8>)], result: &[u8]) -> Option<usize> {
+    let equal: Vec<usize> = (0..contributions.len()).filter(|&index| contributions[index].1 == result).collect();
+    if let [only] = equal[..] {
+        return Some(only);
+    }
+    let size = |(chain, _): &(Chain, Vec<u8>)| Some(chain.links.first()?.value.as_ref()?.parse::<f64>().ok()?.abs());
+    let sizes: Vec<f64> = contributions.iter().map(size).collect::<Option<_>>()?;
+    let largest = (0..sizes.len()).max_by(|&one, &other| sizes[one].total_cmp(&sizes[other]))?;
+    let others: f64 = sizes[..largest].iter().chain(&sizes[largest + 1..]).sum();
+    (equal.is_empty() && others.is_finite() && (sizes[largest].is_nan() || sizes[largest] > DOMINANCE * others))
+        .then_some(largest)
 }

@@ -1,7 +1,7 @@
 //! Says what a failure was, and from which values its chains start.
 
 use super::condition;
-use super::follow::{RawChain, add_release, culprit, follow, freed, stale_pointer};
+use super::follow::{RawChain, add_release, culprit, follow, follow_store, freed, stale_pointer};
 use super::naming::Namer;
 use super::past::{HeapCall, Past, Writer};
 use super::report::{End, Failure};
@@ -33,6 +33,10 @@ pub(super) enum Suspect {
     Number(Slot),
     /// The operands of the test before the step, which is a call.
     Condition,
+    /// The operands of the test that has led to the step, or to the user's call around it.
+    Path,
+    /// What the step stores in this memory.
+    Stored(Slot),
     /// The earlier release of a block.
     Freed(HeapCall),
     /// The headers around a block.
@@ -190,7 +194,7 @@ fn in_allocator(past: &mut Past<'_>, step: &Step, function: HeapFunction) -> Res
 }
 
 /// Follows the suspect of `start`.
-pub(super) fn chains(past: &mut Past<'_>, start: &Start) -> Result<Vec<RawChain>, EngineError> {
+pub(super) fn chains(past: &mut Past<'_>, namer: &Namer<'_>, start: &Start) -> Result<Vec<RawChain>, EngineError> {
     let step = &start.step;
     let mut chains = match start.suspect {
         Suspect::Nothing => Vec::new(),
@@ -201,6 +205,11 @@ pub(super) fn chains(past: &mut Past<'_>, start: &Start) -> Result<Vec<RawChain>
             vec![chain]
         }
         Suspect::Condition => condition::of_call(past, step)?,
+        Suspect::Path => {
+            let own = users_call(past, namer, step)?.unwrap_or(*step);
+            condition::of_path(past, &own)?
+        }
+        Suspect::Stored(slot) => vec![follow_store(past, step, slot)?],
         Suspect::Freed(call) => vec![freed(past, &call)?],
         Suspect::Headers(block) => return overwritten_header(past, step, block),
     };

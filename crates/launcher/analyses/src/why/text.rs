@@ -1,13 +1,12 @@
 //! The answer of `relive why` as lines of text, without control characters.
 
-use super::{Cause, Finding};
-use crate::output;
-use relive_analyses::why::{Action, Chain, End, Explanation, Failure, Link, Site};
+use super::{Action, Cause, Chain, End, Explanation, Failure, Finding, Link, Site};
 use relive_debuginfo::frames;
 use relive_languages::Language;
 use relive_languages::exceptions::Exception;
 use relive_processes::launch::signals;
 use relive_processes::launch::supervise::Outcome;
+use relive_processes::shell;
 use relive_timeline::printable;
 use std::ffi::OsString;
 
@@ -20,23 +19,21 @@ const SOURCE_CHARACTERS_MAX: usize = 100;
 
 /// How much the text says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Detail {
+pub enum Detail {
     /// At most 13 lines: one for each link, without the process, source text or gdb's command.
     Compact,
+    /// The whole report.
     Full,
 }
 
 impl Cause {
-    pub(crate) fn lines(&self, detail: Detail) -> Vec<String> {
+    /// The answer as text.
+    pub fn lines(&self, detail: Detail) -> Vec<String> {
         let mut lines = Vec::new();
         if detail == Detail::Full && self.has_others && !matches!(self.finding, Finding::NoFailure { .. }) {
             let program = self.process.program.iter().map(OsString::from).collect();
             let words = self.process.arguments.clone().unwrap_or(program);
-            lines.push(format!(
-                "Process {}: {}",
-                self.process.number,
-                output::command(words.iter().map(AsRef::as_ref))
-            ));
+            lines.push(format!("Process {}: {}", self.process.number, shell::command(words.iter().map(AsRef::as_ref))));
         }
         match &self.finding {
             Finding::NoFailure { crashed: Some(number) } => lines.push(format!(
@@ -76,6 +73,7 @@ impl Cause {
     fn explain(&self, explanation: &Explanation, detail: Detail, lines: &mut Vec<String>) {
         let Explanation { failure, site, chains, notes, .. } = explanation;
         let ending = match self.process.outcome {
+            _ if *failure == Failure::Position => "Position".to_owned(),
             Some(Outcome::Killed(signal)) => signals::name(signal),
             Some(Outcome::Exited(code)) => format!("Exit status {code}"),
             None => "End of the recording".to_owned(),
@@ -91,6 +89,9 @@ impl Cause {
             let has_lines = own.iter().any(|frame| frame.line.is_some());
             let own = own.iter().take(if has_lines || site.place.line.is_none() { CALLERS_MAX } else { 0 });
             lines.extend(own.map(|frame| format!("    called from {}", frames::describe(frame))));
+        }
+        if *failure == Failure::Position && chains.is_empty() {
+            lines.push("Nothing is stored there, and relive found no test that led there.".to_owned());
         }
         for chain in chains {
             if detail == Detail::Full {
@@ -109,9 +110,13 @@ impl Cause {
             || has_variables
                 && detail == Detail::Full
                 && !is_asked
-                && matches!(failure, Failure::Abort | Failure::Panic | Failure::Exit)
+                && matches!(failure, Failure::Abort | Failure::Panic | Failure::Exit | Failure::Position)
         {
-            lines.push(format!("To follow a variable: {}", self.command(&["why", "--value", "NAME"])));
+            let at: &[&str] = if *failure == Failure::Position { &["--at", &site.position] } else { &[] };
+            lines.push(format!(
+                "To follow a variable: {}",
+                self.command(&[&["why"], at, &["--value", "NAME"]].concat())
+            ));
         }
         if detail == Detail::Full {
             let command = self.debug_command();
@@ -159,6 +164,7 @@ fn what_failed(failure: Failure) -> String {
         Failure::Panic => "panicked".to_owned(),
         Failure::FailedTest => "failed the test".to_owned(),
         Failure::Signal => "got the signal".to_owned(),
+        Failure::Position => "was".to_owned(),
         Failure::Exit => "exited".to_owned(),
         Failure::Unfinished => "ran last".to_owned(),
     }
@@ -180,8 +186,12 @@ fn source(site: &Site) -> Option<String> {
     Some(format!("    {:>4} | {text}", site.place.line?))
 }
 
+fn counted(count: u64, thing: &str) -> String {
+    format!("{count} {thing}{}", if count == 1 { "" } else { "s" })
+}
+
 fn link_text(link: &Link) -> String {
-    let size = output::counted(link.size, "byte");
+    let size = counted(link.size, "byte");
     let value = link.value.as_ref().unwrap_or(&size);
     let place = link.variable.clone().or(link.address.map(|address| format!("{address:#x}"))).unwrap_or_default();
     let function = link.mpi_function.unwrap_or_default();
@@ -251,7 +261,7 @@ fn describe(chain: &Chain, detail: Detail, compact_links: usize, lines: &mut Vec
         }
     }
     if left_out > 0 && chain.end != End::Freed {
-        return lines.push(format!("  ... and {}.", output::counted(left_out, "earlier link")));
+        return lines.push(format!("  ... and {}.", counted(left_out, "earlier link")));
     }
     let end = match chain.end {
         End::Constant => "The value is a constant there.",

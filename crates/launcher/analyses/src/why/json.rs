@@ -1,14 +1,14 @@
 //! The answer of `relive why` as JSON. `docs/why.md` lists the keys.
 
-use super::{Cause, Finding};
-use relive_analyses::why::{Chain, Failure, Link, Site};
+use super::{Cause, Chain, Failure, Finding, Link, Site};
 use relive_processes::launch::signals;
 use relive_processes::launch::supervise::Outcome;
 use relive_timeline::frame_json;
 use serde_json::{Value, json};
 
 impl Cause {
-    pub(crate) fn json(&self) -> Value {
+    /// The answer as one object.
+    pub fn json(&self) -> Value {
         let process = &self.process;
         let arguments = process.arguments.as_ref();
         let mut all = json!({
@@ -20,6 +20,7 @@ impl Cause {
                 "signal": if let Some(Outcome::Killed(it)) = process.outcome { Some(signals::name(it)) } else { None },
             },
             "failure": null,
+            "at": null,
             "exception": null,
             "chains": [],
             "locks": self.left,
@@ -35,7 +36,9 @@ impl Cause {
                 all["locks"] = json!(report);
             }
             Finding::Explained(explanation) => {
-                if process.outcome != Some(Outcome::Exited(0)) {
+                if explanation.failure == Failure::Position {
+                    all["at"] = site(&explanation.site);
+                } else if process.outcome != Some(Outcome::Exited(0)) {
                     all["failure"] = failure(explanation.failure, &explanation.site);
                 }
                 if let Some(exception) = &explanation.exception {
@@ -69,6 +72,7 @@ fn failure(failure: Failure, at: &Site) -> Value {
         Failure::Panic => ("panic", None),
         Failure::FailedTest => ("failed_test", None),
         Failure::Signal => ("signal", None),
+        Failure::Position => ("position", None),
         Failure::Exit => ("exit", None),
         Failure::Unfinished => ("unfinished", None),
     };
@@ -78,7 +82,8 @@ fn failure(failure: Failure, at: &Site) -> Value {
     all
 }
 
-pub(crate) fn site(site: &Site) -> Value {
+/// The keys of a place.
+pub fn site(site: &Site) -> Value {
     json!({
         "rank": site.rank,
         "thread": site.thread,
@@ -95,7 +100,8 @@ fn chain(chain: &Chain) -> Value {
     json!({ "links": chain.links.iter().map(link).collect::<Value>(), "end": chain.end })
 }
 
-pub(crate) fn link(link: &Link) -> Value {
+/// The keys of a link.
+pub fn link(link: &Link) -> Value {
     let mut all = site(&link.site);
     all["kind"] = json!(link.action);
     all["address"] = hexadecimal(link.address);
