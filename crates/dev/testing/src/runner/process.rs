@@ -110,20 +110,28 @@ fn wait(mut child: Child, deadline: Instant) -> io::Result<Result<ExitStatus, St
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    let killed = kill_tree(child.id());
+    // A process may die with its parent, so all are described first.
+    let killed = describe_tree(child.id());
+    kill_tree(child.id());
     child.wait()?;
     Ok(Err(killed))
 }
 
+/// A line for each process, with its command and where its threads wait in the kernel.
+fn describe_tree(pid: u32) -> String {
+    let command = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default().replace('\0', " ");
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let waits: Vec<String> = threads.filter_map(|thread| fs::read_to_string(thread.path().join("wchan")).ok()).collect();
+    let mut lines = format!("  {command}({})\n", waits.join(", "));
+    lines.extend(timed::children(pid).into_iter().map(describe_tree));
+    lines
+}
+
 /// A test stays in the runner's process group so that Ctrl-C reaches it. The group can therefore not be killed.
-/// Returns a line for each process, with its command and where it waits in the kernel.
-fn kill_tree(pid: u32) -> String {
-    let read = |name| fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
-    let mut lines = format!("  {}({})\n", read("cmdline").replace('\0', " "), read("wchan"));
+fn kill_tree(pid: u32) {
     let children = timed::children(pid);
     timed::kill(&pid.to_string());
-    lines.extend(children.into_iter().map(kill_tree));
-    lines
+    children.into_iter().for_each(kill_tree);
 }
 
 /// Appends a line to the file that `RELIVE_TEST_TIMES` names.
