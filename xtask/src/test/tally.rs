@@ -18,7 +18,7 @@ pub(super) struct Tally {
     is_in_failures: bool,
     /// The names of the skipped tests, for each reason.
     skipped_names: BTreeMap<String, Vec<String>>,
-    /// What the binaries say of the rotating tests whose turn it was not, and the other checks that did not run.
+    /// What the binaries say of the rotating tests that they left out, and the other checks that did not run.
     left_out: Vec<String>,
     seed: Option<String>,
     /// The first command that failed. It decides the verdict, because a binary that crashes reports no count.

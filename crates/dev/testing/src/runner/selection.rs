@@ -16,23 +16,23 @@ pub enum Tier {
     Quick,
     /// `cargo xtask test --full`
     Full,
-    /// A guest in one more mode, or with other arguments. `--full` runs those whose turn it is, and `RELIVE_LONG=1` all.
+    /// A guest in one more mode, or with other arguments. `--full` runs those that its seed chooses, and `RELIVE_LONG=1` all.
     Matrix,
-    /// A test that is slow, or needs large packages. It rotates in the same way, but its turn is rarer.
+    /// A test that is slow, or needs large packages. It rotates in the same way, but is chosen less often.
     Long,
 }
 
-/// Divides `tests`, which are sorted by name, into those to run and those whose turn it is not. Without a seed no
-/// rotating test has its turn.
+/// Divides `tests`, which are sorted by name, into those to run and those that are left out. Without a seed no
+/// rotating test is chosen.
 pub(super) fn divide(mut tests: Vec<Test>) -> (Vec<Test>, Vec<Test>) {
     tests.retain(|test| is_wanted(test.tier));
     let seed = seed();
-    let mut matrix_turns = turns(seed, MATRIX_PERIOD);
-    let mut long_turns = turns(seed, LONG_PERIOD);
+    let mut matrix_rotation = rotation(seed, MATRIX_PERIOD);
+    let mut long_rotation = rotation(seed, LONG_PERIOD);
     tests.into_iter().partition(|test| match test.tier {
         Tier::Quick | Tier::Full => true,
-        Tier::Matrix => matrix_turns(),
-        Tier::Long => long_turns(),
+        Tier::Matrix => matrix_rotation(),
+        Tier::Long => long_rotation(),
     })
 }
 
@@ -50,8 +50,8 @@ fn seed() -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("RELIVE_TEST_SEED is `{text}`; set it to a number")))
 }
 
-/// Says for one test after the other whether it has its turn. Neighbours by name take turns, so each mode gets its share.
-fn turns(seed: Option<u64>, period: u64) -> impl FnMut() -> bool {
+/// Says for one test after the other whether it is chosen. Neighbours by name alternate, so each mode gets its share.
+fn rotation(seed: Option<u64>, period: u64) -> impl FnMut() -> bool {
     let mut count = 0;
     move || {
         count += 1;
