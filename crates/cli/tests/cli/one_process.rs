@@ -98,6 +98,25 @@ fn each_process_of_a_tree_replays_without_the_others() {
     assert!(deep >= 4, "the tree must have grandchildren: {all:?}");
 }
 
+/// The parent's next recorded switch, in `pthread_join`, has the same anchor as its exit in such a replay.
+#[test(full)]
+fn an_ancestor_that_waits_for_a_thread_right_after_its_spawn_still_exits() {
+    let site = relive_testing::site::Site::new();
+    let source = r#"#include <pthread.h>
+        #include <spawn.h>
+        #include <sys/wait.h>
+        static void *reap(void *unused) { while (wait(0) < 0) sched_yield(); return unused; }
+        int main(void) {
+            pthread_t reaper;
+            pthread_create(&reaper, 0, reap, 0);
+            posix_spawn(0, "/bin/sh", 0, 0, (char *[]){"sh", "-c", "exit 7", 0}, 0);
+            return pthread_join(reaper, 0);
+        }"#;
+    site.write("parent.c", source);
+    site.run("gcc -pthread parent.c && relive record -q --level serial -o T ./a.out").expect_code(0);
+    site.run("relive replay --process 1 T").expect_code(7);
+}
+
 #[test(full)]
 fn the_programs_of_a_pipeline() {
     let scratch = tempfile::tempdir().expect("a folder");
