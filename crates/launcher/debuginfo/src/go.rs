@@ -4,6 +4,7 @@
 //! All addresses are file addresses. The format is that of Go 1.18 and later; see `runtime/symtab.go`.
 
 mod image;
+mod outline;
 
 use std::ops::Range;
 use std::path::Path;
@@ -161,23 +162,9 @@ impl GoTables {
         self.bytes.get(function.record + self.record_bytes() - 4).copied()
     }
 
-    /// Looks `address` up in the table at `offset`, which holds differences of values and of addresses in turn.
+    /// Looks `address` up in the table at `offset`.
     fn value(&self, function: &Function, offset: u32, address: u64) -> Option<i32> {
-        if offset == 0 {
-            return None;
-        }
-        let mut bytes = self.bytes.get(self.part(VALUES)? + offset as usize..)?.iter().copied();
-        let mut value = -1i32;
-        let mut end = function.code.start;
-        while end <= address {
-            let change = varint(&mut bytes)?;
-            if change == 0 && end != function.code.start {
-                return None;
-            }
-            value = value.wrapping_add((change >> 1).cast_signed() ^ -(change & 1).cast_signed());
-            end = end.checked_add(varint(&mut bytes)?.into())?;
-        }
-        Some(value)
+        self.runs(function, offset).find(|(code, _)| address < code.end).map(|(_, value)| value)
     }
 
     /// Entry `index` of the function's list of inlined calls, if `data` is what its record refers to.

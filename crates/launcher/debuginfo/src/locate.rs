@@ -96,6 +96,18 @@ impl Unwinder {
         all.map(|range| placed(range.start)..placed(range.end)).collect()
     }
 
+    /// The canonical frame address before the instruction at `pc`, as the DWARF number of a register and an offset from it.
+    pub fn frame_rule(&self, pc: u64) -> Option<(u16, i64)> {
+        let module = self.modules.with_code(pc)?;
+        let address = pc.wrapping_sub(module.raw.bias);
+        if let Some(bytes) = module.go().and_then(|go| go.frame_bytes(address)) {
+            return Some((Registers::RSP, bytes.cast_signed() + 8));
+        }
+        let (_, register, offset) =
+            module.tables()?.cfa_rows(address).into_iter().find(|row| row.0.contains(&address))?;
+        Some((register, offset))
+    }
+
     /// Unwinds a snapshot, and leaves out the frames of relive's library.
     pub fn stack(&self, snapshot: &StackSnapshot) -> RawStack {
         without_runtime_frames(&unwind::unwind(&self.modules, snapshot), &self.modules)

@@ -13,10 +13,12 @@ mod futures;
 mod locals;
 pub mod lookup;
 mod scalar;
+pub mod sites;
 mod typed;
 mod types;
 mod typing;
 mod units;
+pub mod values;
 mod variables;
 
 use crate::stacks::{RawModule, RawStack};
@@ -124,6 +126,16 @@ struct Module {
     raw: RawModule,
     parsed: Rc<Parsed>,
     was_used: Cell<bool>,
+}
+
+impl Module {
+    fn is_of_system(&self) -> bool {
+        crate::frames::is_system_module(&Frame { module: Some(self.raw.path().into()), ..Frame::default() })
+    }
+
+    fn is_runtime(&self) -> bool {
+        crate::runtime_file::is_runtime(self.raw.file.as_ref())
+    }
 }
 
 /// What has been read of one file, wherever it is loaded.

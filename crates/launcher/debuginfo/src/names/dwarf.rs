@@ -18,11 +18,22 @@ pub(super) type Slice<'a> = EndianSlice<'a, LittleEndian>;
 
 /// The debug information of one file.
 pub(super) struct Debug {
-    sections: DwarfSections<Vec<u8>>,
-    supplement: Option<DwarfSections<Vec<u8>>>,
+    sections: DwarfSections<Section>,
+    supplement: Option<DwarfSections<Section>>,
     spans: OnceCell<Vec<Span>>,
     pub(super) globals: OnceCell<Vec<super::variables::Global>>,
     pub(super) thread_locals: OnceCell<Vec<super::variables::Global>>,
+}
+
+struct Section {
+    id: SectionId,
+    bytes: Vec<u8>,
+}
+
+impl Section {
+    fn slice(&self) -> Slice<'_> {
+        EndianSlice::new(&self.bytes, LittleEndian)
+    }
 }
 
 /// An address range of one unit's code.
@@ -42,12 +53,24 @@ impl Debug {
 
     /// A view of the entries.
     pub(super) fn entries(&self) -> Entries<'_> {
-        let slice = |section| EndianSlice::new(Vec::as_slice(section), LittleEndian);
         let dwarf = match &self.supplement {
-            Some(supplement) => self.sections.borrow_with_sup(supplement, slice),
-            None => self.sections.borrow(slice),
+            Some(supplement) => self.sections.borrow_with_sup(supplement, Section::slice),
+            None => self.sections.borrow(Section::slice),
         };
         Entries { dwarf, units: RefCell::default(), starts: Default::default() }
+    }
+
+    /// The section that has the location lists of a unit.
+    pub(super) fn location_lists(&self, unit: gimli::Encoding) -> &[u8] {
+        let wanted = if unit.version >= 5 { SectionId::DebugLocLists } else { SectionId::DebugLoc };
+        // gimli has no other way to the bytes of these sections.
+        let mut found = &[][..];
+        self.sections.borrow(|section| {
+            if section.id == wanted {
+                found = &section.bytes;
+            }
+        });
+        found
     }
 
     /// The unit whose code contains `address`.
@@ -58,9 +81,10 @@ impl Debug {
     }
 }
 
-fn sections(path: &Path) -> Option<DwarfSections<Vec<u8>>> {
+fn sections(path: &Path) -> Option<DwarfSections<Section>> {
     elf::with_elf(path, |file| {
-        DwarfSections::load(|id: SectionId| Ok::<_, gimli::Error>(elf::section(file, id.name()))).ok()
+        DwarfSections::load(|id: SectionId| Ok::<_, gimli::Error>(Section { id, bytes: elf::section(file, id.name()) }))
+            .ok()
     })?
 }
 
@@ -99,6 +123,18 @@ impl<'a> Entry<'a> {
             AttributeValue::Sdata(value) => u64::try_from(value).ok(),
             value => value.udata_value(),
         }
+    }
+
+    /// The language of the entry's unit.
+    pub(super) fn language(&self) -> Option<gimli::DwLang> {
+        let mut cursor = self.unit.entries();
+        let (_, root) = cursor.next_dfs().ok()??;
+        let AttributeValue::Language(language) = root.attr_value(gimli::DW_AT_language).ok()?? else { return None };
+        Some(language)
+    }
+
+    pub(super) fn is_of_fortran(&self) -> bool {
+        self.language().and_then(|language| language.static_string()).is_some_and(|name| name.contains("Fortran"))
     }
 
     /// Whether the entry is in the supplementary file.

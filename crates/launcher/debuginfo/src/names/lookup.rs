@@ -1,13 +1,15 @@
-//! Finds a variable by its name, for `relive why --value`. The name may go on with `.member`, `->member` and `[3]`.
+//! Finds a variable by its name, for `relive why --value` and `relive log --writes`.
 //!
 //! The frames of a stack are searched from the inside out, and then the globals of each module.
 
-use super::dwarf::{Debug, Entries, Entry};
-use super::variables::{self, DEPTH_MAX};
-use super::{Frame, Module, Scalar, Symbols, demangle, locals};
-use crate::frames::{is_system, is_system_module};
+use super::dwarf::{Entries, Entry};
+use super::values::scope::{Viewpoint, scopes_of};
+use super::values::{Absent, Context, Expression, Machine, Path, RBP, RSP};
+use super::{Scalar, Symbols, demangle, locals};
+use crate::frames::is_system;
 use crate::stacks::RawStack;
 use gimli::Operation;
+use std::collections::BTreeSet;
 
 /// Where a variable is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,20 +46,92 @@ pub enum LookupError {
     /// This rest of the name does not fit the type before it.
     #[error("it has no part `{0}`; use .member, ->member and [NUMBER] as its type allows")]
     NoPart(String),
+    /// A pointer or a subscript on the way leads nowhere.
+    #[error("it has no value there: {0}")]
+    NoValue(Absent),
+}
+
+impl From<Absent> for LookupError {
+    fn from(why: Absent) -> Self {
+        match why {
+            Absent::OptimisedOut => Self::OptimisedOut,
+            Absent::NoElement(index) => Self::NoPart(format!("[{index}]")),
+            other => Self::NoValue(other),
+        }
+    }
+}
+
+/// A value, and how it was found.
+#[derive(Clone, Debug)]
+pub struct Located {
+    /// Where it is.
+    pub found: Found,
+    /// Its expression, which has its type.
+    pub expression: Expression,
 }
 
 /// Reads the pointer in a [`Storage`].
 type ReadPointer<'a> = &'a dyn Fn(Storage) -> Option<u64>;
 
-/// The name to look for, and what follows it.
-struct Query<'a> {
-    name: &'a str,
-    path: &'a str,
+/// One frame of a stack. Only the innermost one has all its registers.
+#[derive(Clone, Copy)]
+struct StackFrame<'a> {
     read: ReadPointer<'a>,
+    is_innermost: bool,
+    stack_pointer: u64,
+    frame_pointer: Option<u64>,
+    frame_address: Option<u64>,
 }
 
-fn split_name(text: &str) -> (&str, &str) {
-    text.split_at(text.find(['.', '[', '-']).unwrap_or(text.len()))
+impl Machine for StackFrame<'_> {
+    fn register(&self, number: u16) -> Option<u128> {
+        let value = match number {
+            RSP => self.stack_pointer,
+            RBP if let Some(value) = self.frame_pointer => value,
+            _ if self.is_innermost => (self.read)(Storage::Register(number))?,
+            _ => return None,
+        };
+        Some(value.into())
+    }
+
+    fn read(&self, address: u64, into: &mut [u8]) -> usize {
+        let byte = |at: u64| Some((self.read)(Storage::Memory(at & !7))?.to_le_bytes()[at as usize % 8]);
+        (address..=u64::MAX).zip(into).map_while(|(at, place)| byte(at).map(|byte| *place = byte)).count()
+    }
+
+    fn frame_address(&self) -> Option<u64> {
+        self.frame_address
+    }
+
+    fn thread_local_block(&self, _: u64) -> Option<u64> {
+        None
+    }
+}
+
+/// Has no registers and no memory, so it evaluates only what is the same at all times.
+pub(super) struct NoProcess;
+
+impl Machine for NoProcess {
+    fn register(&self, _: u16) -> Option<u128> {
+        None
+    }
+
+    fn read(&self, _: u64, _: &mut [u8]) -> usize {
+        0
+    }
+
+    fn frame_address(&self) -> Option<u64> {
+        None
+    }
+
+    fn thread_local_block(&self, _: u64) -> Option<u64> {
+        None
+    }
+}
+
+fn located(expression: Result<Expression, LookupError>, machine: &dyn Machine) -> Result<Located, LookupError> {
+    let expression = expression?;
+    Ok(Located { found: expression.locate(machine)?, expression })
 }
 
 /// Whether `name` is `qualified`, or its last components. Go separates those by slashes and a dot.
@@ -79,88 +153,84 @@ impl Symbols {
         stack_pointer: u64,
         read: ReadPointer<'_>,
     ) -> Result<Found, LookupError> {
-        let (name, path) = split_name(text);
-        let query = Query { name, path, read };
-        let local = (0..stack.slots.len()).find_map(|index| self.find_local(&query, stack, index, stack_pointer));
-        let mut modules: Vec<&Module> = self.modules.iter().collect();
-        modules.sort_by_key(|it| is_system_module(&Frame { module: Some(it.raw.path().into()), ..Frame::default() }));
-        let global = |query: &Query<'_>| modules.iter().find_map(|module| self.find_global(query, module));
-        // The name of a variable in Go begins with its package, as in `main.open`.
-        let of_package = || {
-            let (_, path) = split_name(path.strip_prefix('.')?);
-            global(&Query { name: text.strip_suffix(path)?, path, read })
-        };
-        let is_stripped_go = |module: &&Module| self.image(module).is_some_and(|it| it.go.is_some() && !it.has_symbols);
-        local.or_else(|| global(&query)).or_else(of_package).unwrap_or_else(|| {
-            Err(if modules.iter().any(is_stripped_go) { LookupError::StrippedGo } else { LookupError::Unknown })
-        })
+        Ok(self.locate(&Path::parse(text)?, stack, stack_pointer, read)?.found)
     }
 
-    fn find_local(
+    /// Like [`Self::find_variable`], with the whole type of the value.
+    ///
+    /// # Errors
+    /// [`LookupError`] says why there is no such value.
+    pub fn locate(
         &self,
-        query: &Query<'_>,
+        path: &Path,
+        stack: &RawStack,
+        stack_pointer: u64,
+        read: ReadPointer<'_>,
+    ) -> Result<Located, LookupError> {
+        let innermost =
+            StackFrame { read, is_innermost: true, stack_pointer, frame_pointer: None, frame_address: None };
+        let in_frames =
+            |is_local| (0..stack.slots.len()).find_map(|it| self.locate_in(path, stack, it, innermost, is_local));
+        // A global of the frame's own unit is preferred, and its subscripts may be locals.
+        in_frames(true).or_else(|| in_frames(false)).unwrap_or_else(|| located(self.of_globals(path), &innermost))
+    }
+
+    /// Finds a global of the program, or a part of one, if that has the same address at all times.
+    pub fn locate_fixed(&self, path: &Path) -> Option<Located> {
+        let located = located(self.of_globals(path), &NoProcess).ok()?;
+        let Storage::Memory(address) = located.found.storage else { return None };
+        // libc has many static variables whose names a program gives to its locals.
+        (!self.module(address)?.is_of_system()).then_some(located)
+    }
+
+    /// The names of the program's globals, without their scopes.
+    pub fn global_names(&self) -> BTreeSet<String> {
+        let symbols = self.own_modules().filter_map(|module| self.image(module)).flat_map(super::elf::Image::objects);
+        symbols.filter_map(|symbol| Some(demangle(&symbol.name).rsplit([':', '.']).next()?.to_owned())).collect()
+    }
+
+    fn of_globals(&self, path: &Path) -> Result<Expression, LookupError> {
+        self.compile_global(path, &|subscript| self.of_globals(subscript))
+    }
+
+    /// Looks for a local of frame `index`, or else for what has that name there.
+    fn locate_in(
+        &self,
+        path: &Path,
         stack: &RawStack,
         index: usize,
-        stack_pointer: u64,
-    ) -> Option<Result<Found, LookupError>> {
+        innermost: StackFrame<'_>,
+        is_local: bool,
+    ) -> Option<Result<Located, LookupError>> {
         let pc = stack.addresses.get(index)?.checked_sub(u64::from(!stack.exact.contains(&index)))?;
         if self.positions(pc).iter().all(is_system) {
             return None;
         }
         let module = self.module(pc)?;
         let debug = self.image(module)?.debug.as_ref()?;
-        let pc = pc.wrapping_sub(module.raw.bias);
-        let entries = debug.entries();
-        let function = locals::function(&entries, &entries.root(debug.unit_of(pc)?)?, pc)?;
-        let variable = in_scope(&entries, &function, pc, query.name)?;
-        // The only other frame base that compilers use is the stack pointer.
-        let stack_pointer = index.checked_sub(1).map_or(stack_pointer, |inner| stack.slots[inner] + 8);
-        let base = locals::frame_base(&function, stack.slots[index] + 8).unwrap_or(stack_pointer);
-        let storage = match location(&entries, &variable, pc) {
-            Some(Operation::FrameOffset { offset }) => Storage::Memory(base.wrapping_add_signed(offset)),
-            Some(Operation::Register { register }) if index == 0 => Storage::Register(register.0),
-            Some(Operation::Address { address }) => Storage::Memory(address.wrapping_add(module.raw.bias)),
-            Some(Operation::AddressIndex { .. }) => return None,
-            _ => return Some(Err(LookupError::OptimisedOut)),
+        let bias = module.raw.bias;
+        let pc = pc.wrapping_sub(bias);
+        let entries = &debug.entries();
+        let function = locals::function(entries, &entries.root(debug.unit_of(pc)?)?, pc)?;
+        let frame_address = stack.slots[index] + 8;
+        let frame = StackFrame {
+            is_innermost: index == 0,
+            stack_pointer: index.checked_sub(1).map_or(innermost.stack_pointer, |inner| stack.slots[inner] + 8),
+            frame_pointer: locals::frame_base(&function, frame_address).filter(|&base| base != frame_address),
+            frame_address: Some(frame_address),
+            ..innermost
         };
-        Some(select(&entries, &variable, storage, query))
-    }
-
-    fn find_global(&self, query: &Query<'_>, module: &Module) -> Option<Result<Found, LookupError>> {
-        let image = self.image(module)?;
-        let storage = |address: u64| Storage::Memory(address.wrapping_add(module.raw.bias));
-        let typed = |debug: &Debug| {
-            let entries = debug.entries();
-            let (address, variable) = variables::named(debug, &entries, query.name)?;
-            Some(select(&entries, &variable, storage(address), query))
-        };
-        image.debug.as_ref().and_then(typed).or_else(|| {
-            let symbol = image.objects().iter().find(|symbol| is_called(&demangle(&symbol.name), query.name))?;
-            let found = Found { storage: storage(symbol.address), size: symbol.size, scalar: None };
-            Some(if query.path.is_empty() { Ok(found) } else { Err(LookupError::NoPart(query.path.to_owned())) })
+        let scopes = &scopes_of(entries, &function);
+        let context = Context { debug, entries, bias, function: Some(function), pc, view: None };
+        let viewpoint = Viewpoint { context, scopes, owner: None, next_line: u64::MAX };
+        let expression = if is_local { viewpoint.compile_local(self, path)? } else { viewpoint.compile(self, path) };
+        Some(match located(expression, &frame) {
+            Ok(Located { found: Found { storage: Storage::Register(_), .. }, .. }) if index > 0 => {
+                Err(LookupError::OptimisedOut)
+            }
+            other => other,
         })
     }
-}
-
-/// The innermost variable called `name` in `scope` and its blocks that contain `pc`.
-fn in_scope<'a>(entries: &Entries<'a>, scope: &Entry<'a>, pc: u64, name: &str) -> Option<Entry<'a>> {
-    let mut found = None;
-    for child in scope.children() {
-        match child.tag()? {
-            gimli::DW_TAG_lexical_block | gimli::DW_TAG_inlined_subroutine if entries.contains(&child, pc) => {
-                if let Some(inner) = in_scope(entries, &child, pc, name) {
-                    return Some(inner);
-                }
-            }
-            gimli::DW_TAG_variable | gimli::DW_TAG_formal_parameter
-                if entries.name(&child).as_deref() == Some(name) && child.value(gimli::DW_AT_declaration).is_none() =>
-            {
-                found = Some(child);
-            }
-            _ => {}
-        }
-    }
-    found
 }
 
 /// The location of a variable at `pc`, if it is a single operation.
@@ -174,86 +244,4 @@ pub(super) fn location<'a>(
     let mut operations = expression.operations(variable.unit.encoding());
     let first = operations.next().ok()??;
     operations.next().ok()?.is_none().then_some(first)
-}
-
-/// Applies the path of `query` to a variable.
-fn select<'a>(
-    entries: &Entries<'a>,
-    variable: &Entry<'a>,
-    storage: Storage,
-    query: &Query<'_>,
-) -> Result<Found, LookupError> {
-    let owner = entries.inherited(variable, gimli::DW_AT_type);
-    let of = owner.and_then(|(owner, _)| type_of(entries, &owner)).ok_or(LookupError::Unknown)?;
-    let mut part = Part { storage, of };
-    let mut path = query.path;
-    while !path.is_empty() {
-        path = part.enter(entries, path, query.read).ok_or_else(|| LookupError::NoPart(path.to_owned()))?;
-    }
-    let size = variables::size(entries, &part.of, DEPTH_MAX).ok_or(LookupError::OptimisedOut)?;
-    let scalar = variables::part(entries, part.of, 0).1.filter(|scalar| scalar.size == size);
-    Ok(Found { storage: part.storage, size, scalar })
-}
-
-/// The type of `entry`, without typedefs and qualifiers.
-fn type_of<'a>(entries: &Entries<'a>, entry: &Entry<'a>) -> Option<Entry<'a>> {
-    variables::strip(entries, entries.reference(entry, gimli::DW_AT_type)?).map(|(bare, _)| bare)
-}
-
-/// An object and its type.
-struct Part<'a> {
-    storage: Storage,
-    of: Entry<'a>,
-}
-
-impl<'a> Part<'a> {
-    /// Goes to the member or element with which `path` begins, and returns the rest. As in gdb, `.` follows a pointer.
-    fn enter<'p>(&mut self, entries: &Entries<'a>, mut path: &'p str, read: ReadPointer<'_>) -> Option<&'p str> {
-        let is_pointer = matches!(self.of.tag()?, gimli::DW_TAG_pointer_type | gimli::DW_TAG_reference_type);
-        let address = match self.storage {
-            storage if is_pointer => read(storage)?,
-            Storage::Memory(address) => address,
-            Storage::Register(_) => return None,
-        };
-        if let Some(rest) = path.strip_prefix('.').or(path.strip_prefix("->")) {
-            let (name, rest) = split_name(rest);
-            let owner = if is_pointer { type_of(entries, &self.of)? } else { self.of.clone() };
-            let (offset, of) = member(entries, &owner, name, DEPTH_MAX)?;
-            *self = Self { storage: Storage::Memory(address.checked_add(offset)?), of };
-            return Some(rest);
-        }
-        let counts = match self.of.tag()? {
-            gimli::DW_TAG_array_type => variables::counts(&self.of),
-            gimli::DW_TAG_pointer_type => vec![None],
-            _ => return None,
-        };
-        let mut index = 0u64;
-        for count in Some(counts).filter(|counts| !counts.is_empty())? {
-            let (number, rest) = path.strip_prefix('[')?.split_once(']')?;
-            let number = number.parse().ok().filter(|&number| count.is_none_or(|count| number < count))?;
-            index = index.checked_mul(count.unwrap_or(0))?.checked_add(number)?;
-            path = rest;
-        }
-        let of = type_of(entries, &self.of)?;
-        let offset = index.checked_mul(variables::size(entries, &of, DEPTH_MAX)?)?;
-        *self = Self { storage: Storage::Memory(address.checked_add(offset)?), of };
-        Some(path)
-    }
-}
-
-/// The offset and type of a member of `owner`, of its base classes, or of its anonymous members.
-fn member<'a>(entries: &Entries<'a>, owner: &Entry<'a>, name: &str, depth: usize) -> Option<(u64, Entry<'a>)> {
-    owner.children().iter().find_map(|child| {
-        let is_stored = matches!(child.tag()?, gimli::DW_TAG_member | gimli::DW_TAG_inheritance);
-        if !is_stored || child.value(gimli::DW_AT_external).or(child.value(gimli::DW_AT_bit_size)).is_some() {
-            return None;
-        }
-        let offset = child.number(gimli::DW_AT_data_member_location).unwrap_or(0);
-        let of = type_of(entries, child)?;
-        if let Some(own) = entries.name(child) {
-            return (own == name).then_some((offset, of));
-        }
-        let (inner, of) = member(entries, &of, name, depth.checked_sub(1)?)?;
-        Some((offset.checked_add(inner)?, of))
-    })
 }

@@ -96,7 +96,7 @@ pub(super) fn language(root: &Entry<'_>) -> Language {
     }
 }
 
-fn language_of(language: gimli::DwLang) -> Language {
+pub(super) fn language_of(language: gimli::DwLang) -> Language {
     match language {
         gimli::DW_LANG_C | gimli::DW_LANG_C89 | gimli::DW_LANG_C99 | gimli::DW_LANG_C11 | gimli::DW_LANG_C17 => {
             Language::C

@@ -1,9 +1,12 @@
 //! Finds the global or thread-local variable at an address, and the member path within it, e.g. `table[3].count`.
 
 use super::dwarf::{Debug, Entries, Entry};
+use super::lookup::is_called;
 use super::scalar::Scalar;
+use super::values::scope::is_named;
 use gimli::UnitOffset;
 use std::fmt::Write;
+use std::rc::Rc;
 
 /// Maximum length of a chain of type references. Anything longer is corrupt.
 pub(super) const DEPTH_MAX: usize = 64;
@@ -57,18 +60,45 @@ pub(super) fn find(debug: &Debug, which: StorageClass, address: u64) -> Option<V
     candidates.into_iter().find_map(|global| describe(&entries, global, address))
 }
 
-/// The file address and the entry of the global that is called `name`. One outside all functions and namespaces is preferred.
-pub(super) fn named<'a>(debug: &Debug, entries: &Entries<'a>, name: &str) -> Option<(u64, Entry<'a>)> {
-    let globals = debug.globals.get_or_init(|| collect(entries, StorageClass::Fixed));
-    let is_meant = |global: &&Global| {
-        let offsets = global.scope.iter().chain([&global.offset]);
-        let names: Vec<String> =
-            offsets.filter_map(|&offset| entries.name(&entries.at(global.unit, offset)?)).collect();
-        // The linker gives a variable that it has discarded the address 0.
-        global.address != 0 && !names.is_empty() && super::lookup::is_called(&names.join("::"), name)
+/// The global or thread-local variable that is called `name`. One in the unit of the function `near` is preferred, and then
+/// one outside all functions and namespaces. The static variables of other functions than `near` need their function's name.
+pub(super) fn named<'a>(
+    debug: &Debug,
+    entries: &Entries<'a>,
+    name: &str,
+    near: Option<&Entry<'a>>,
+) -> Option<Entry<'a>> {
+    // The linker gives a variable that it has discarded the address 0.
+    let fixed = debug.globals.get_or_init(|| collect(entries, StorageClass::Fixed)).iter().filter(|it| it.address != 0);
+    let thread_locals = debug.thread_locals.get_or_init(|| collect(entries, StorageClass::ThreadLocal));
+    // Go's variables begin with their package, which is the name of the unit.
+    let in_package = near.and_then(|function| function.unit.name).map(|it| format!("{}.{name}", it.to_string_lossy()));
+    let rank = |global: &Global| {
+        let entry = entries.at(global.unit, global.offset)?;
+        let own = entries.name(&entry)?;
+        let scopes = || global.scope.iter().map(|&offset| entry.sibling(offset));
+        let qualified =
+            || scopes().filter_map(|it| entries.name(&it)).chain([own.clone()]).collect::<Vec<_>>().join("::");
+        let is_meant = if name.contains("::") {
+            // gcc defines a variable outside the namespace or the class that declares it.
+            let has_symbol = || entries.linkage_name(&entry).is_some_and(|it| is_called(&super::demangle(&it), name));
+            name.ends_with(&own) && (is_called(&qualified(), name) || has_symbol())
+        } else {
+            (is_called(&own, name) || is_named(&entry, &own, name) || Some(&own) == in_package.as_ref())
+                && near.is_none_or(|near| {
+                    scopes().all(|it| it.tag() != Some(gimli::DW_TAG_subprogram) || is_host(&it, near))
+                })
+        };
+        let is_near = Some(&own) == in_package.as_ref() || near.is_some_and(|it| Rc::ptr_eq(&it.unit, &entry.unit));
+        is_meant.then(|| ((!is_near, global.scope.len()), entry.clone()))
     };
-    let global = globals.iter().filter(is_meant).min_by_key(|global| global.scope.len())?;
-    Some((global.address, entries.at(global.unit, global.offset)?))
+    fixed.chain(thread_locals).filter_map(rank).min_by_key(|(rank, _)| *rank).map(|(_, entry)| entry)
+}
+
+/// Whether `function` is `outer`, or is nested in it as in Fortran.
+fn is_host<'a>(outer: &Entry<'a>, function: &Entry<'a>) -> bool {
+    let is_it = |entry: &Entry<'a>| entry.section_offset() == function.section_offset();
+    is_it(outer) || outer.children().iter().any(is_it)
 }
 
 fn collect(entries: &Entries<'_>, which: StorageClass) -> Vec<Global> {
