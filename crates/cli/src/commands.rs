@@ -11,6 +11,7 @@ mod dump;
 mod export;
 mod hunt;
 mod locks;
+mod log;
 mod ls;
 mod man;
 mod pack;
@@ -55,6 +56,8 @@ pub(crate) enum Command {
     Hunt(hunt::HuntArgs),
     /// Follow the bad value of a crash back to where it came from
     Why(why::WhyArgs),
+    /// List lines, calls, writes or output with their values, as if prints had been added
+    Log(Box<log::LogArgs>),
     /// Write a core file of a recorded process, at its end or at any position
     Core(core_file::CoreArgs),
     /// Replay a recording
@@ -105,6 +108,7 @@ impl Command {
             Self::Record(_)
                 | Self::Hunt(_)
                 | Self::Why(_)
+                | Self::Log(_)
                 | Self::Core(_)
                 | Self::Replay(_)
                 | Self::Races(_)
@@ -132,6 +136,7 @@ impl Command {
             Self::Record(options) => record::run(&options),
             Self::Hunt(options) => hunt::run(&options),
             Self::Why(options) => why::run(&options),
+            Self::Log(options) => log::run(*options),
             Self::Core(options) => core_file::run(&options),
             Self::Replay(options) => replay::run(&options.with_gdb_options()),
             Self::Races(options) => races::run(&options),

@@ -33,16 +33,21 @@ pub(crate) fn print(print: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Res
 
 /// Prints one JSON value.
 pub(crate) fn json(value: &impl Serialize) -> Result<()> {
-    let mut text = String::new();
-    for letter in serde_json::to_string_pretty(value)?.chars() {
-        // JSON allows these in a string, but a terminal acts on them.
+    let text = without_controls(&serde_json::to_string_pretty(value)?);
+    print(|out| writeln!(out, "{text}"))
+}
+
+/// Escapes the characters that JSON allows in a string, but on which a terminal acts.
+pub(crate) fn without_controls(json: &str) -> String {
+    let mut text = String::with_capacity(json.len());
+    for letter in json.chars() {
         if ('\u{7f}'..='\u{9f}').contains(&letter) {
-            write!(text, "\\u{:04x}", u32::from(letter))?;
+            let _ = write!(text, "\\u{:04x}", u32::from(letter));
         } else {
             text.push(letter);
         }
     }
-    print(|out| writeln!(out, "{text}"))
+    text
 }
 
 /// The alignment of a column.

@@ -23,6 +23,7 @@ mod languages;
 mod learning;
 mod limits;
 mod lock_deps;
+mod log;
 mod long_runs;
 mod manual;
 mod mpi;

@@ -107,6 +107,11 @@ fn crash() {
 }
 
 #[test(full)]
+fn wrong_output() {
+    follow("docs/tasks/wrong-output.md", "");
+}
+
+#[test(full)]
 fn data_races() {
     needs::GDB.require();
     follow("docs/tasks/data-races.md", "");

@@ -48,7 +48,7 @@ pub fn for_process(replayer: Replayer, number: u32) -> Result<Replayer, EngineEr
 }
 
 /// The mappings of code from files, with the paths that they had in the recording.
-pub(crate) fn code_of(replayer: &Replayer, mappings: &[Mapping]) -> Vec<RawModule> {
+pub fn code_of(replayer: &Replayer, mappings: &[Mapping]) -> Vec<RawModule> {
     let recorded = replayer.recorded();
     let module = |mapping: &Mapping| RawModule {
         recorded: recorded.path(&mapping.path).map(|path| path.to_string_lossy().into_owned()),
@@ -153,6 +153,11 @@ impl<'a> Reader<'a> {
         let image = Image::new(code_of(replayer, &halt.mappings));
         let process = Process { halted: &View { recording, halt: &halt }, image: &image, threads: &[] };
         Ok(Runtime::find(&process)?.map(|runtime| Self { recording, image, runtime }))
+    }
+
+    /// See [`Runtime::goroutine_id_offset`].
+    pub fn goroutine_id_offset(&self) -> Option<u64> {
+        self.runtime.goroutine_id_offset()
     }
 
     /// Whether a thread's stack or name may differ from the native one.

@@ -1,5 +1,7 @@
 //! Lets `relive why` visit the moments of one process, and search its past.
 
+pub mod walk;
+
 use crate::EngineError;
 use crate::halt::{self, Halt};
 use crate::memory::Memory;
@@ -92,7 +94,11 @@ impl<'a> Inspector<'a> {
         };
         let timeline = Timeline::new(replayer, blocked, image, settings, notify)?;
         timeline.shared()?.control().gdb.ignores_dead_values.store(1, Relaxed);
-        Ok(Self { timeline, blocked, memory: None, unwinder: None, deadline: None, on_search: Box::new(|_| {}) })
+        Ok(Self::on(timeline, blocked))
+    }
+
+    fn on(timeline: Timeline<'a>, blocked: &'a BlockedSignals) -> Self {
+        Self { timeline, blocked, memory: None, unwinder: None, deadline: None, on_search: Box::new(|_| {}) }
     }
 
     /// The arguments of the process. Call this before it runs.
@@ -107,8 +113,13 @@ impl<'a> Inspector<'a> {
 
     /// The address of the program's first instruction.
     pub fn entry_point(&mut self) -> Result<Option<u64>, EngineError> {
+        Ok(auxv::entry_point(&self.auxv()?))
+    }
+
+    /// The auxiliary vector.
+    pub fn auxv(&mut self) -> Result<auxv::Auxv, EngineError> {
         let address = self.timeline.shared()?.control().gdb.auxv.load(Relaxed);
-        Ok(auxv::entry_point(&auxv::read(self.memory()?, address)))
+        Ok(auxv::read(self.memory()?, address))
     }
 
     /// Runs to the end. Also returns the last stop at one of `breakpoints`. `progress` gets the events of `threads`.

@@ -30,6 +30,7 @@ pub mod operands;
 pub mod pass;
 pub mod position;
 pub mod race_stops;
+pub mod thread_local;
 pub mod threads;
 pub mod timeline;
 

@@ -289,6 +289,19 @@ impl<'a> Timeline<'a> {
         self.run(&Request { limit, traps: &traps, stepper, mpi_step: self.mpi_goal, ..Request::FREE }, interrupt)
     }
 
+    /// Runs to the next of `traps`, or to `limit`.
+    pub(crate) fn run_to_trap(
+        &mut self,
+        traps: &Traps,
+        limit: Moment,
+        interrupt: Interrupt<'_>,
+    ) -> Result<Arrival, EngineError> {
+        if self.until_checkpoint.is_zero() && self.budget > 0 {
+            self.checkpoint()?;
+        }
+        self.run(&Request { limit, traps, ..Request::FREE }, interrupt)
+    }
+
     /// Prepares for a change that the replay does not make.
     pub fn mark_dirty(&mut self) -> Result<(), EngineError> {
         if !self.is_dirty {

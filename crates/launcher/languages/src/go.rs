@@ -56,6 +56,10 @@ impl Runtime {
         Ok(Self { layout: layout.ok_or_else(unknown)?, module: module.clone() })
     }
 
+    pub(crate) fn id_offset(&self) -> u64 {
+        self.layout.goroutine.id
+    }
+
     /// The name of the function at `address`; empty outside Go's code.
     fn function<'a>(&self, process: &Process<'a>, address: u64) -> &'a str {
         let tables = process.image.unwinder.go_tables(self.module.start);

@@ -117,6 +117,12 @@ impl Runtime {
         names.iter().flat_map(|name| process.image.symbols.instances(module.start, name)).collect()
     }
 
+    /// Where a goroutine has its number. Reading only that is much cheaper than [`Self::running_on`].
+    pub fn goroutine_id_offset(&self) -> Option<u64> {
+        let Reader::Go(go) = &self.0 else { return None };
+        Some(go.id_offset())
+    }
+
     /// All logical threads. The holder of a lock is known only where the runtime keeps it.
     ///
     /// # Errors

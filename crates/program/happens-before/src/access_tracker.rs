@@ -11,7 +11,7 @@
 
 use crate::clock::{Clock, LowWater};
 use crate::finding::Kind;
-use crate::lines::{bytes_of, LINE_BYTES, split_lines};
+use crate::lines::{LINE_BYTES, bytes_of, split_lines};
 use crate::mix::Table;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -121,7 +121,8 @@ fn wait(mut child: Child, deadline: Instant) -> io::Result<Result<ExitStatus, St
 fn describe_tree(pid: u32) -> String {
     let command = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default().replace('\0', " ");
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    let waits: Vec<String> = threads.filter_map(|thread| fs::read_to_string(thread.path().join("wchan")).ok()).collect();
+    let waits: Vec<String> =
+        threads.filter_map(|thread| fs::read_to_string(thread.path().join("wchan")).ok()).collect();
     let mut lines = format!("  {command}({})\n", waits.join(", "));
     lines.extend(timed::children(pid).into_iter().map(describe_tree));
     lines
