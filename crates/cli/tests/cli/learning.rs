@@ -199,8 +199,11 @@ fn learn_until_it_replays(sandbox: &Sandbox, command: &[&str]) {
     const LEARN_RUNS_MAX: usize = 4;
     for _ in 0..LEARN_RUNS_MAX {
         let [_, recorded] = ["--learn", "--level=atomics"].map(|mode| {
-            let recorded = sandbox.relive([&["record", "-q", mode, "--"], command].concat());
-            assert_eq!((recorded.status, &*recorded.stderr), (Some(0), ""));
+            let mut recorded = sandbox.relive([&["record", "-q", mode, "--"], command].concat());
+            // `--learn` may find a racing access that no stub can run, such as a call through memory.
+            let has_only_warned = recorded.stderr.lines().all(|line| line.contains("cannot be patched"));
+            assert!(recorded.status == Some(0) && has_only_warned, "{recorded:?}");
+            recorded.stderr.clear();
             recorded
         });
         let replayed = sandbox.relive(["replay"]);
