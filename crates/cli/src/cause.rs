@@ -107,7 +107,7 @@ fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>
             }
         }
     };
-    Ok(Cause { trace: folder.to_owned(), process, has_others, rank: None, finding, left })
+    Ok(Cause { trace: folder.to_owned(), process, has_others, rank: None, finding, left, allow: request.allow })
 }
 
 /// Follows the failure of `process` under a progress bar. The outer error is an interruption.

@@ -43,7 +43,7 @@ pub(super) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
             process.outcome.take_if(|outcome| *outcome == Outcome::Exited(0));
             finding = Finding::Hang(Box::new(blocked::report(ranks.trace.folder(), request.allow)?));
         }
-        Cause { trace: recorded, process, has_others: false, rank: None, finding, left: None }
+        Cause { trace: recorded, process, has_others: false, rank: None, finding, left: None, allow: request.allow }
     };
     Ok(Cause { trace: folder.to_owned(), rank: Some(rank), ..cause })
 }
@@ -145,7 +145,7 @@ impl Start<'_> {
         let mut chosen = Some(0);
         if origin.is_reduction {
             let listed = origin.sources.iter().map(|source| follow(source, true)).collect::<Result<Vec<_>>>()?;
-            chosen = outstanding(&listed, &received.contents);
+            chosen = outstanding(&listed, received);
             let others = listed.into_iter().enumerate().filter(|&(index, _)| Some(index) != chosen);
             chain.links.extend(others.flat_map(|(_, (listed, _))| listed.links));
             chain.end = End::Reduction;

@@ -29,7 +29,8 @@ pub(crate) struct WhyArgs {
     /// Follow this variable or address back from the failure, the exit, or the position of --at
     ///
     /// A name is that of a global, or of a local of the running thread. It may select a part, as in
-    /// `queue->items[2].size`. An address has the form 0x4010 or 0x4010:BYTES.
+    /// `queue->items[2].size`. An address has the form 0x4010, 0x4010:BYTES or 0x4010:f64, and a register %rdx:4 or
+    /// %xmm1+8:f32.
     #[arg(long, value_name = "NAME-OR-ADDRESS")]
     value: Option<String>,
     /// Start at this position, as `relive log` or `relive why` prints it [default: the failure, or the exit]

@@ -1,5 +1,7 @@
 //! `relive why`. The guests in `guests/why` mark the lines that a chain must have. `timeline/hangs.rs` tests hangs.
 
+mod causes;
+
 use relive_testing::site::{Site, expect_message};
 use relive_testing::{REPOSITORY, long, needs};
 use serde_json::{Value, json};
@@ -10,7 +12,7 @@ const FOUND: i32 = 66;
 fn built(source: &str, flags: &str) -> Site {
     let site = Site::new();
     let compiler = if source.contains(".cpp") { "g++" } else { "gcc" };
-    site.run(&format!("{compiler} -w -pthread {flags} -o guest \"$GUESTS\"/{source}")).expect_code(0);
+    site.run(&format!("{compiler} -w -pthread {flags} -o guest \"$GUESTS\"/{source} -lm")).expect_code(0);
     site
 }
 

@@ -3,16 +3,23 @@
 //! Reading order: `report`, `start`, `follow`, `past`. `docs/internals/why.md` describes the design.
 
 mod buffered;
+mod callees;
 mod cause;
+mod choice;
 mod condition;
+mod decision;
+mod fatal_call;
 mod follow;
+mod forked;
 mod go;
 pub mod json;
 mod layout;
 mod naming;
+mod number;
 mod past;
 mod position;
 mod report;
+mod rounds;
 mod sent;
 mod start;
 mod text;
@@ -36,7 +43,7 @@ use relive_session::replay::Replayer;
 use relive_store::failure::FailedProcess;
 use relive_trace::control::debugger::Moment;
 use relive_trace::layout::fatal::is_crash_signal;
-pub use report::{Action, Chain, End, Explanation, Failure, Link, Received, Site};
+pub use report::{Action, Chain, Computation, End, Explanation, Failure, Link, Operand, Received, Rule, Site};
 pub use sent::{Sent, follow_sent, outstanding};
 use std::cell::RefCell;
 use std::fs::File;
@@ -86,7 +93,9 @@ pub enum WhyError {
         cause: LookupError,
     },
     /// The user's address is malformed.
-    #[error("find {0:?}: an address has the form 0x4010 or 0x4010:BYTES")]
+    #[error(
+        "find {0:?}: an address has the form 0x4010, 0x4010:BYTES or 0x4010:f64, and a register %rdx:4 or %xmm1+8:f32"
+    )]
     BadAddress(String),
     /// The value is empty or too large.
     #[error("follow {value:?}: it has {size} bytes; name a part with 1 to {} bytes", value::BYTES_MAX)]
@@ -155,6 +164,7 @@ pub fn explain(replayer: Replayer, question: &Question<'_>) -> Result<Explanatio
     if let (Some(language), Failure::Exit) = (explanation.language, explanation.failure) {
         explanation.exception = exceptions::last_printed(language, &end_of(&output).map_err(EngineError::from)?);
     }
+    forked::extend(replayer, &mut explanation, question)?;
     Ok(explanation)
 }
 
@@ -248,7 +258,7 @@ fn examine<'a>(
     let mut chains = Vec::new();
     if let Some(text) = question.value {
         chains.push(value::chain(past, &namer, &start.step, text)?);
-    } else if start.failure != Failure::Exit || has_threads || past.inspector.is_of_rank() {
+    } else if has_threads || past.inspector.is_of_rank() || start::is_decided(past, &namer, &start)? {
         past.inspector.deadline = question.deadline;
         let found = start::chains(past, &namer, &start);
         let is_late = past.inspector.is_late();

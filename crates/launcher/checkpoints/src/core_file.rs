@@ -4,7 +4,7 @@
 //! process has not changed is only named.
 
 mod notes;
-mod vectors;
+pub(crate) mod vectors;
 
 use crate::halt::Halt;
 use object::elf::{self, FileHeader64, ProgramHeader64};

@@ -225,12 +225,13 @@ impl<'a> Inspector<'a> {
         self.timeline.go_before_death(&mut || must_stop(self.blocked, self.deadline))
     }
 
-    /// Goes to a moment in or just after the call that has created `thread`, unless that is the first of its process.
+    /// Goes to a moment in or just after the call with which this process has created `thread`, if it has.
     pub fn go_to_creation(&mut self, thread: u32) -> Result<Option<Step>, EngineError> {
         let recording = self.timeline.replayer.recording();
         let child = recording.thread(thread).filter(|child| child.restored_at().is_none());
         let parent = child.and_then(|child| recording.thread(child.parent?));
-        let parent = parent.filter(|parent| recording.process_of(parent.index) == recording.process_of(thread));
+        let parent = parent
+            .filter(|parent| recording.process_of(parent.index).is_some_and(|it| it.index == self.timeline.image));
         let Some((parent, child)) = parent.zip(child) else { return Ok(None) };
         let place = Place::Event(parent.index, parent.index().events_until(child.start_clock));
         self.memory = None;
@@ -238,6 +239,19 @@ impl<'a> Inspector<'a> {
         // The creator may not have run again before the failure.
         let at = self.stop()?.at;
         Ok(self.steps_before(parent.index, at, 1)?.pop())
+    }
+
+    /// The same for the `fork` that has created the process `child`.
+    pub fn go_to_fork(&mut self, child: u32) -> Result<Option<Step>, EngineError> {
+        let thread = self.timeline.replayer.recording().process(child).map(|it| it.main_thread);
+        thread.map_or(Ok(None), |thread| self.go_to_creation(thread))
+    }
+
+    /// Whether `thread` may have run before its first step: before the first snapshot, or in the parent of a forked process.
+    pub fn may_inherit(&self, thread: u32) -> bool {
+        let recording = self.timeline.replayer.recording();
+        recording.thread(thread).is_some_and(|it| it.restored_at().is_some())
+            || recording.process_of(thread).is_some_and(|it| it.main_thread == thread)
     }
 
     /// The running thread. At a signal its address may be in the runtime.
@@ -293,6 +307,18 @@ impl<'a> Inspector<'a> {
         let read = self.memory()?.read(address, &mut bytes);
         bytes.truncate(read);
         Ok(bytes)
+    }
+
+    /// The instruction at `address`, as its file has it.
+    pub fn instruction_at(&mut self, address: u64) -> Result<Instruction, EngineError> {
+        Ok(decode(self.memory()?, address))
+    }
+
+    /// The bytes of a vector or mask register of the running thread.
+    pub fn vector(&mut self, register: iced_x86::Register) -> Result<Option<Vec<u8>>, EngineError> {
+        let view = self.timeline.shared()?.turns()[self.stop()?.thread as usize].view.load(Relaxed);
+        let memory = self.memory()?;
+        Ok(memory.view_at(view).and_then(|view| crate::core_file::vectors::register(memory, view.vectors, register)))
     }
 
     /// The store buffers that the process has used last.

@@ -1,6 +1,9 @@
 //! Says from which registers and memory an instruction has made a value. It needs only the registers before the
 //! instruction, and runs nothing.
 
+mod lanes;
+pub mod operation;
+
 use crate::inspector::Step;
 use iced_x86::{ConditionCode, FlowControl, InstructionInfoFactory, Mnemonic as M, OpAccess, OpKind, Register};
 use std::ops::Range;
@@ -45,7 +48,8 @@ impl Slot {
         (self.register == other.register && start < end).then(|| Self { start, size: end - start, ..self })
     }
 
-    fn part(self, offset: u64, size: u64) -> Option<Self> {
+    /// Those of `size` bytes at `offset` that it has.
+    pub fn part(self, offset: u64, size: u64) -> Option<Self> {
         self.overlap(Self { start: self.start.wrapping_add(offset), size, ..self })
     }
 }
@@ -183,11 +187,13 @@ impl Step {
         used.map(|used| Slot::of(used.register())).find_map(|it| it.overlap(slot))
     }
 
-    fn is_conditional_move(&self) -> bool {
+    /// Whether the instruction is a `cmov`.
+    pub fn is_conditional_move(&self) -> bool {
         self.instruction.condition_code() != ConditionCode::None && self.instruction.op_count() == 2
     }
 
-    fn condition_holds(&self) -> bool {
+    /// Whether the flags meet the condition of the instruction, which must have one.
+    pub fn condition_holds(&self) -> bool {
         let [carry, parity, zero, sign, overflow] = [0, 2, 6, 7, 11].map(|bit| self.flags >> bit & 1 != 0);
         let is_less = sign != overflow;
         // In the order of the encoding, in which each condition is followed by its opposite.
@@ -245,10 +251,10 @@ impl Step {
             M::Div | M::Idiv | M::Mul | M::Imul if second.is_none() => {
                 [Slot::of(Register::RAX)].into_iter().chain(first).collect()
             }
+            _ if instruction.is_vsib() => return Source::Several(Vec::new()),
+            _ if let Some(source) = self.moved_lane(offset, slot.size) => return source,
             mnemonic if is_move(mnemonic) && instruction.op_count() == 2 => return copy(second),
             _ if self.is_conditional_move() => return copy(second),
-            _ if let Some(lane) = self.vector_lane(offset, slot.size) => vec![lane],
-            M::Cvtsi2sd | M::Cvtsi2ss | M::Cvtss2sd | M::Cvtsd2ss => Vec::from_iter(second),
             M::Rdrand | M::Rdseed | M::Fst | M::Fstp | M::Fistp => return Source::Several(Vec::new()),
             _ if !is_first || instruction.rflags_read() != 0 => return Source::Several(Vec::new()),
             _ => self.inputs(),
@@ -257,32 +263,6 @@ impl Step {
             [] => Source::Constant,
             [input] => Source::One(input),
             _ => Source::Several(inputs),
-        }
-    }
-
-    /// The source of the bytes at `offset` of the result, for the instructions with which compilers pair pointers.
-    fn vector_lane(&self, offset: u64, size: u64) -> Option<Slot> {
-        let instruction = &self.instruction;
-        let operands: Vec<Slot> = (0..instruction.op_count()).filter_map(|number| self.operand(number)).collect();
-        let &[kept, added] = operands.last_chunk()?;
-        let selector = u64::from(instruction.immediate8());
-        let insert = |start: u64, bytes: u64| match offset.checked_sub(start) {
-            Some(within) if within < bytes => added.part(within, size.min(bytes - within)),
-            _ => kept.part(offset, size),
-        };
-        match instruction.mnemonic() {
-            M::Movhps | M::Movhpd | M::Vmovhps | M::Vmovhpd if kept.is_memory() => added.part(offset + 8, size),
-            M::Movhps | M::Movhpd | M::Vmovhps | M::Vmovhpd | M::Movlhps | M::Vmovlhps => insert(8, 8),
-            M::Punpcklqdq | M::Vpunpcklqdq | M::Unpcklpd | M::Vunpcklpd if offset < 16 => insert(8, 8),
-            M::Movhlps | M::Vmovhlps if offset < 8 => added.part(offset + 8, size),
-            M::Pinsrq | M::Vpinsrq => insert(selector % 2 * 8, 8),
-            M::Pinsrd | M::Vpinsrd => insert(selector % 4 * 4, 4),
-            M::Vinserti128 | M::Vinsertf128 => insert(selector % 2 * 16, 16),
-            M::Pextrq | M::Vpextrq => added.part(selector % 2 * 8 + offset, size),
-            M::Vextracti128 | M::Vextractf128 => added.part(selector % 2 * 16 + offset, size),
-            M::Vpbroadcastb => added.part(0, 1),
-            M::Vpbroadcastq | M::Movddup => added.part(offset % 8, size.min(8)),
-            _ => None,
         }
     }
 }
@@ -316,7 +296,7 @@ mod tests {
         let lane = |register, start| Slot { start, size: 8, ..Slot::of(register) };
         let word = |address| Slot::memory(address, 8);
         let one = |slot| Some(Source::One(slot));
-        let cases: [(&str, &[u8], Slot, Option<Source>); 14] = [
+        let cases: [(&str, &[u8], Slot, Option<Source>); 19] = [
             ("mov rax, [rcx+8]", b"\x48\x8b\x41\x08", rax, one(word(0x1008))),
             ("mov rax, [rcx+8]", b"\x48\x8b\x41\x08", rcx, None),
             ("xor eax, eax", b"\x31\xc0", rax, Some(Source::Constant)),
@@ -329,6 +309,11 @@ mod tests {
             ("rep movsb", b"\xf3\xa4", word(0x7010), one(word(0x6010))),
             ("movups [rcx], xmm0", b"\x0f\x11\x01", word(0x1008), one(lane(XMM0, 8))),
             ("punpcklqdq xmm0, xmm1", b"\x66\x0f\x6c\xc1", lane(XMM0, 8), one(lane(XMM1, 0))),
+            ("unpckhpd xmm0, xmm1", b"\x66\x0f\x15\xc1", lane(XMM0, 0), one(lane(XMM0, 8))),
+            ("movsd xmm0, xmm1", b"\xf2\x0f\x10\xc1", lane(XMM0, 8), one(lane(XMM0, 8))),
+            ("pshufd xmm0, xmm1, 0x4e", b"\x66\x0f\x70\xc1\x4e", lane(XMM0, 0), one(lane(XMM1, 8))),
+            ("psrldq xmm0, 8", b"\x66\x0f\x73\xd8\x08", lane(XMM0, 0), one(lane(XMM0, 8))),
+            ("vextractf128 xmm0, ymm1, 1", b"\xc4\xe3\x7d\x19\xc8\x01", lane(XMM0, 8), one(lane(XMM1, 24))),
             ("xchg [rcx], rax", b"\x48\x87\x01", rax, one(word(0x1000))),
             ("mov [rcx+4], eax", b"\x89\x41\x04", word(0x1000), one(Slot::of(EAX))),
         ];

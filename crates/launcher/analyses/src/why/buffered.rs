@@ -84,7 +84,7 @@ pub fn reordering(replayer: Replayer, process: u32, ticket: u64) -> Result<Reord
         );
         let mut loads = Vec::new();
         for link in raw {
-            let alone = RawChain { links: vec![link], end: End::Limit, is_pointer: false, crosses_threads: false };
+            let alone = RawChain::new(vec![link], End::Limit);
             loads.extend(namer.chain(past, &alone, None)?.links);
         }
         let store = loads.remove(0);

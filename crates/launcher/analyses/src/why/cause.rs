@@ -1,7 +1,8 @@
 //! The whole answer of `relive why`, and the commands that it suggests.
 
-use super::Explanation;
+use super::{Explanation, Operand, Site};
 use relive_processes::shell;
+use relive_session::replay::Allow;
 use relive_store::failure::FailedProcess;
 use relive_timeline::locks::Report;
 use std::ffi::OsStr;
@@ -22,6 +23,8 @@ pub struct Cause {
     pub finding: Finding,
     /// The waits that the process has left behind, if it has failed by itself.
     pub left: Option<Report>,
+    /// What the user has allowed, so that those commands need it too.
+    pub allow: Allow,
 }
 
 /// What has become of a process.
@@ -56,6 +59,22 @@ impl Cause {
         let number = self.process.number.to_string();
         let process: &[&str] = if self.has_others { &["--process", &number] } else { &[] };
         let rank = self.rank.map(|rank| format!("--rank={rank}"));
+        self.command_with(words, &[process, rank.as_deref().as_slice()].concat())
+    }
+
+    /// The command that follows an `operand` of the computation at `site`.
+    pub(super) fn operand_command(&self, site: &Site, operand: &Operand) -> String {
+        let mut words = vec!["why", "--at", &site.position, "--value", &operand.selector];
+        words.extend(self.allow.processor.then_some("--allow-processor"));
+        words.extend(self.allow.other_data.then_some("--allow-other-data"));
+        self.command_at(site, &words)
+    }
+
+    /// A command of relive with `words`, for the process and rank of `site`.
+    pub(super) fn command_at(&self, site: &Site, words: &[&str]) -> String {
+        let number = site.process.to_string();
+        let process: &[&str] = if self.has_others || site.process != 0 { &["--process", &number] } else { &[] };
+        let rank = self.rank.and(site.rank).map(|rank| format!("--rank={rank}"));
         self.command_with(words, &[process, rank.as_deref().as_slice()].concat())
     }
 

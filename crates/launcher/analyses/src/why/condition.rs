@@ -1,44 +1,113 @@
 //! Follows the operands of a branch, where data flow alone says nothing: before an `abort`, and before a thread has
-//! chosen a bad constant by itself. It takes the last test before that point to be the one that decided.
+//! chosen a bad constant by itself.
 
+use super::callees::callee;
+use super::decision::{Reach, deciding_test, flags_writer, is_counted, reads_canary, test_before};
 use super::follow::{RawChain, RawLink, follow};
+use super::naming::Namer;
+use super::number::{Hint, Number, Symptom};
 use super::past::Past;
 use super::report::{Action, End};
-use iced_x86::{FlowControl, Register};
+use iced_x86::Mnemonic;
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::Step;
 use relive_checkpoints::operands::Slot;
+use relive_checkpoints::operands::operation::{Kind, Operation};
 use relive_trace::control::debugger::Moment;
 
-/// A test is looked for in this many steps.
-const STEPS_MAX: usize = 32;
 /// At most this many tests in a row are followed. Unoptimised code passes a condition on as a series of constants.
 const TESTS_MAX: usize = 6;
-/// This many calls may lie between a test and its effect. They typically print a message.
-const CALLS_MAX: usize = 2;
+/// This many calls and loops may lie between a test and a failure. Fortran and C++ need several calls to print a line.
+pub(super) const LEAPS_MAX: usize = 32;
 
-/// Follows what has decided that the thread makes the fatal `call`: its target, or the last test before it.
-pub(super) fn of_call(past: &mut Past<'_>, call: &Step) -> Result<Vec<RawChain>, EngineError> {
-    if let Some(target) = call.branch_target()
-        && !call.instruction.is_ip_rel_memory_operand()
-    {
-        let chain = follow(past, call, target, true)?;
-        if chain.links.iter().any(|link| !link.is_local && is_variable(past, link.slot)) {
-            return Ok(vec![chain]);
-        }
-    }
-    of_path(past, call)
+/// Follows the target of the fatal `call`, if that came from a variable.
+pub(super) fn of_target(past: &mut Past<'_>, call: &Step) -> Result<Option<RawChain>, EngineError> {
+    let Some(target) = call.branch_target().filter(|_| !call.instruction.is_ip_rel_memory_operand()) else {
+        return Ok(None);
+    };
+    let chain = follow(past, call, target, Hint::POINTER)?;
+    Ok(Some(chain).filter(|it| it.links.iter().any(|link| !link.is_local && is_variable(past, link.slot))))
 }
 
-/// Follows the last test before `step`.
-pub(super) fn of_path(past: &mut Past<'_>, step: &Step) -> Result<Vec<RawChain>, EngineError> {
-    let Some(test) = last_test(past, step, 0)? else { return Ok(Vec::new()) };
-    let mut chains = operands(past, &test)?;
+/// Follows the test that has led to `step`, in its function or in a caller.
+pub(super) fn of_path(past: &mut Past<'_>, namer: &Namer<'_>, step: &Step) -> Result<Vec<RawChain>, EngineError> {
+    // Why a library has called the user's code back is no cause.
+    let ascends = &|callee, caller| namer.is_users(caller) || !namer.is_users(callee);
+    let goals = &mut vec![step.at.ip];
+    let mut test = *step;
+    for _ in 0..TESTS_MAX {
+        let Some(earlier) = test_before(past, &test, goals, Reach { leaps: LEAPS_MAX, ascends })? else { break };
+        test = earlier;
+        let Some(mut chains) = of_test(past, namer, step, &test)? else { continue };
+        // Both parts of `a && b` have decided.
+        if let Some(line) = namer.line(test.at.ip).filter(|_| !past.inspector.is_late())
+            && let Some(other) = test_before(past, &test, goals, Reach::NEAR)?
+            && namer.line(other.at.ip) == Some(line)
+            && !is_counted(past, &other)?
+        {
+            let reads = |chain: &RawChain| chain.links.iter().find(|it| it.action == Action::Read).map(|it| it.slot);
+            let further = of_test(past, namer, step, &other)?
+                .into_iter()
+                .flatten()
+                .find(|it| reads(it).is_some() && chains.iter().all(|known| reads(known) != reads(it)));
+            chains.extend(further);
+        }
+        return Ok(chains);
+    }
+    Ok(Vec::new())
+}
+
+/// Whether the value of `chain` is the number of an MPI rank.
+fn is_rank(past: &mut Past<'_>, chain: &RawChain) -> Result<bool, EngineError> {
+    /// A direct call, and one through the table of imports.
+    const CALL_BYTES: [u64; 2] = [5, 6];
+    let is_plain = past.inspector.is_of_rank()
+        && !past.inspector.is_late()
+        && chain.links.iter().all(|it| it.operation.is_none() && it.action != Action::Tested);
+    let Some(last) = chain.links.last().filter(|it| is_plain && it.action == Action::Received) else {
+        return Ok(false);
+    };
+    let (step, stack) = past.stack_at(last.at)?;
+    let calls = stack.addresses.iter().skip(1).flat_map(|it| CALL_BYTES.map(|bytes| it.saturating_sub(bytes)));
+    for address in calls.chain([step.at.ip]) {
+        let call = past.inspector.instruction_at(address)?;
+        if callee(past, &call)?.is_some_and(|name| name.to_lowercase().contains("mpi_comm_rank")) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The chains of a `test` that has led to `step`, unless it has only chosen the rank that reports a failure.
+fn of_test(
+    past: &mut Past<'_>,
+    namer: &Namer<'_>,
+    step: &Step,
+    test: &Step,
+) -> Result<Option<Vec<RawChain>>, EngineError> {
+    let mut chains = operands(past, test)?;
+    let is_literal = |it: &RawChain| {
+        it.end == End::Constant && !it.links.iter().any(|link| is_variable(past, link.slot) || link.operation.is_some())
+    };
     if chains.len() > 1 {
         // One side of a comparison is often a literal.
-        chains.retain(|it| it.end != End::Constant || it.links.iter().any(|link| is_variable(past, link.slot)));
+        chains.retain(|it| !is_literal(it));
     }
-    Ok(chains)
+    if let [only] = &chains[..]
+        && is_rank(past, only)?
+    {
+        return Ok(None);
+    }
+    if let Some(first) = chains.first_mut()
+        && namer.is_users(test.at.ip)
+        && [step.at]
+            .iter()
+            .chain(first.links.iter().find(|it| !it.is_local).map(|it| &it.at))
+            .all(|at| namer.line(at.ip) != namer.line(test.at.ip))
+    {
+        first.links.insert(0, RawLink::of_test(test));
+    }
+    Ok(Some(chains))
 }
 
 /// The moment at which the thread has made the value of `chain`, if that has never left its registers and stack.
@@ -49,13 +118,26 @@ pub(super) fn choice(chain: &RawChain) -> Option<Moment> {
 }
 
 /// Follows the tests before the moment `at`. Returns their chain only if it leads to a store by another thread.
-pub(super) fn behind_choice(past: &mut Past<'_>, mut at: Moment) -> Result<Option<RawChain>, EngineError> {
+pub(super) fn behind_choice(
+    past: &mut Past<'_>,
+    namer: &Namer<'_>,
+    mut at: Moment,
+) -> Result<Option<RawChain>, EngineError> {
     let mut links = Vec::new();
     for _ in 0..TESTS_MAX {
         let step = past.inspector.go_to(at)?;
-        let Some(test) = last_test(past, &step, CALLS_MAX)? else { break };
+        let test = match step.instruction.mnemonic() {
+            Mnemonic::Cmp | Mnemonic::Test => Some(step),
+            _ if step.instruction.rflags_read() != 0 => flags_writer(past, &step)?,
+            _ => deciding_test(
+                past,
+                &step,
+                Reach { ascends: &|callee, caller| namer.is_users(caller) || !namer.is_users(callee), ..Reach::NEAR },
+            )?,
+        };
+        let Some(test) = test.filter(|it| !past.layout.is_in_library(it.at.ip)) else { break };
         let Some(mut chain) = operands(past, &test)?.into_iter().next() else { break };
-        links.push(RawLink::new(Action::Tested, test.at, Slot { size: 0, ..Slot::of(Register::RIP) }));
+        links.push(RawLink::of_test(&test));
         if chain.crosses_threads {
             links.append(&mut chain.links);
             return Ok(Some(RawChain { links, ..chain }));
@@ -66,38 +148,43 @@ pub(super) fn behind_choice(past: &mut Past<'_>, mut at: Moment) -> Result<Optio
     Ok(None)
 }
 
-fn is_variable(past: &Past<'_>, slot: Slot) -> bool {
+pub(super) fn is_variable(past: &Past<'_>, slot: Slot) -> bool {
     slot.is_memory() && !past.layout.is_constant(slot.start)
+}
+
+/// What `test` shows about its operand `input`.
+pub(super) fn hint(past: &mut Past<'_>, test: &Step, input: Slot) -> Result<Hint, EngineError> {
+    let Operation { inputs, takes_floats: is_float, .. } = Operation::of_test(test);
+    let limit = match inputs.into_iter().find(|&other| other != input) {
+        Some(other) => past.number(test, other, is_float)?,
+        None => test.instruction.try_immediate(1).ok().map(|bits| Number::new(bits, input.size, false)),
+    };
+    let symptom = past.number(test, input, is_float)?.map(|it| Symptom::of_test(it, limit.map_or(0.0, Number::value)));
+    Ok(Hint { is_pointer: false, is_float, symptom: symptom.unwrap_or_default() })
 }
 
 /// The chains of the operands of `test`. One that comes from another thread is first.
 fn operands(past: &mut Past<'_>, test: &Step) -> Result<Vec<RawChain>, EngineError> {
     let mut chains = Vec::new();
-    for input in test.inputs() {
-        chains.push(follow(past, test, input, false)?);
+    for input in Operation::of_test(test).inputs {
+        if !(input.is_memory() && reads_canary(test)) {
+            let hint = hint(past, test, input)?;
+            chains.push(follow(past, test, input, hint)?);
+        }
+    }
+    if reads_canary(test) {
+        // A store to the canary is the cause, although it is on the thread's own stack.
+        chains.iter_mut().flat_map(|it| it.links.iter_mut().take(2)).for_each(|link| link.is_local = false);
+    }
+    // Unoptimised code branches on the stored result of a comparison.
+    if let [only] = &chains[..]
+        && let Some(at) = choice(only)
+        && only.links.last().and_then(|it| it.operation.as_ref()).is_some_and(|it| it.kind == Kind::Comparison)
+        && let comparison = past.inspector.go_to(at)?
+        && comparison.instruction.rflags_modified() != 0
+    {
+        return operands(past, &comparison);
     }
     chains.sort_by_key(|chain| !chain.crosses_threads);
     Ok(chains)
-}
-
-/// The instruction that has set the flags for `user`, or for the last conditional branch before it. The search passes
-/// over at most `calls` calls.
-fn last_test(past: &mut Past<'_>, user: &Step, mut calls: usize) -> Result<Option<Step>, EngineError> {
-    let mut next = *user;
-    let mut flags = user.instruction.rflags_read();
-    for _ in 0..STEPS_MAX {
-        let Some(mut step) = past.previous(&next)? else { break };
-        if step.calls_outside(&next) || step.instruction.flow_control() == FlowControl::Return {
-            let call = if calls == 0 { None } else { past.last_call(&next, next.at.ip)? };
-            let Some(call) = call else { break };
-            calls -= 1;
-            step = call;
-        } else if step.instruction.rflags_modified() & flags != 0 {
-            return Ok(Some(step));
-        } else if step.instruction.flow_control() == FlowControl::ConditionalBranch {
-            flags |= step.instruction.rflags_read();
-        }
-        next = step;
-    }
-    Ok(None)
 }

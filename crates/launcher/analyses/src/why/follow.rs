@@ -1,23 +1,32 @@
 //! Follows one value backwards, from writer to writer, and notes the links on its way. `naming` describes them later.
 
+mod arithmetic;
+mod loops;
+
+use super::decision::reads_canary;
+use super::number::{Hint, Symptom};
 use super::past::{HeapCall, Past, Writer};
 use super::report::{Action, End};
+pub(super) use arithmetic::RawOperation;
+use arithmetic::Write;
 use iced_x86::{Mnemonic, Register};
+use loops::Loops;
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::Step;
-use relive_checkpoints::operands::{Slot, Source};
+use relive_checkpoints::operands::Slot;
+use relive_processes::maps::Mapping;
 use relive_trace::control::debugger::Moment;
 
-/// A chain ends after this many links outside a thread's own stack, or after this many writers of any kind.
+/// A chain ends after this many links outside a thread's own stack, or this many writers of any kind, with no arithmetic.
 const LINKS_MAX: usize = 16;
 const WRITERS_MAX: usize = 128;
-/// How many steps before a computation are searched for the loads of its inputs.
-const NEARBY_STEPS: usize = 16;
+/// With arithmetic it ends after this many links of any kind.
+const ALL_LINKS_MAX: usize = 400;
 /// How many ticks before a read are searched for the reuse of its block.
 const REUSE_TICKS: u64 = 1 << 22;
 
 /// A link without names.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct RawLink {
     pub(super) action: Action,
     pub(super) at: Moment,
@@ -25,6 +34,9 @@ pub(super) struct RawLink {
     /// The value, if the slot is a register.
     pub(super) value: Option<u64>,
     pub(super) is_local: bool,
+    /// The program computes with it as a floating-point number.
+    pub(super) is_float: bool,
+    pub(super) operation: Option<RawOperation>,
     /// For [`Action::Received`]: a moment just after the write.
     pub(super) after: Option<Moment>,
 }
@@ -38,11 +50,25 @@ pub(super) struct RawChain {
     pub(super) is_pointer: bool,
     /// One thread has stored the value, and another has read it.
     pub(super) crosses_threads: bool,
+    /// What is known about the value at its end.
+    pub(super) hint: Hint,
+    /// Where that value is, if the process has had it from its first step.
+    pub(super) unwritten: Option<Slot>,
+}
+
+impl RawChain {
+    pub(super) fn new(links: Vec<RawLink>, end: End) -> Self {
+        Self { links, end, is_pointer: false, crosses_threads: false, hint: Hint::NONE, unwritten: None }
+    }
 }
 
 impl RawLink {
     pub(super) fn new(action: Action, at: Moment, slot: Slot) -> Self {
-        Self { action, at, slot, value: None, is_local: false, after: None }
+        Self { action, at, slot, value: None, is_local: false, is_float: false, operation: None, after: None }
+    }
+
+    pub(super) fn of_test(test: &Step) -> Self {
+        Self::new(Action::Tested, test.at, Slot { size: 0, ..Slot::of(Register::RIP) })
     }
 
     fn of_heap(call: &HeapCall) -> Self {
@@ -57,53 +83,38 @@ enum Next {
     End(End),
 }
 
+impl Next {
+    fn value(step: &Step, slot: Slot) -> Self {
+        Self::Value(Box::new(*step), slot)
+    }
+}
+
 /// The links for a call of `free`, and for the allocation of its block.
 pub(super) fn freed(past: &mut Past<'_>, free: &HeapCall) -> Result<RawChain, EngineError> {
     let mut links = vec![RawLink::of_heap(free)];
     let allocation = past.heap_call(free.block.start, free.at, 0)?;
     links.extend(allocation.filter(|it| it.block.start == free.block.start).as_ref().map(RawLink::of_heap));
-    Ok(RawChain { links, end: End::Freed, is_pointer: true, crosses_threads: false })
+    Ok(RawChain { is_pointer: true, ..RawChain::new(links, End::Freed) })
 }
 
 /// Follows the value that `slot` has before `step`.
-pub(super) fn follow(past: &mut Past<'_>, step: &Step, slot: Slot, is_pointer: bool) -> Result<RawChain, EngineError> {
-    let follower = Follower { past, links: Vec::new(), is_pointer, crosses_threads: false, whole: None };
-    finish(follower, Next::Value(Box::new(*step), slot))
-}
-
-fn finish(mut follower: Follower<'_, '_>, mut next: Next) -> Result<RawChain, EngineError> {
-    let is_pointer = follower.is_pointer;
-    follower.past.steps_seen = 0;
-    let mut writers = 0;
-    let end = loop {
-        writers += 1;
-        let shown = follower.links.iter().filter(|link| !link.is_local).count();
-        next = match next {
-            Next::End(end) => break end,
-            Next::Value(..) if shown >= LINKS_MAX || writers > WRITERS_MAX => break End::Limit,
-            Next::Value(step, slot) => match follower.through(&step, slot) {
-                Err(EngineError::Interrupted) if follower.past.inspector.is_late() => break End::Limit,
-                next => next?,
-            },
-        };
-    };
-    Ok(RawChain { links: follower.links, end, is_pointer, crosses_threads: follower.crosses_threads })
+pub(super) fn follow(past: &mut Past<'_>, step: &Step, slot: Slot, hint: Hint) -> Result<RawChain, EngineError> {
+    Follower::new(past, hint).finish(Next::value(step, slot))
 }
 
 /// Follows the value that `store` writes to `slot`.
 pub(super) fn follow_store(past: &mut Past<'_>, store: &Step, slot: Slot) -> Result<RawChain, EngineError> {
-    let mut link = RawLink::new(Action::Stored, store.at, slot);
-    if let Some(after) = past.step_after(store)? {
-        link.value = past.value(&after, slot)?;
-    }
-    let mut follower = Follower { past, links: vec![link], is_pointer: false, crosses_threads: false, whole: None };
-    let next = follower.through_instruction(store, slot)?;
-    finish(follower, next)
+    let after = past.step_after(store)?;
+    let value = after.map(|after| past.value(&after, slot)).transpose()?.flatten();
+    let mut follower = Follower::new(past, Hint::NONE);
+    follower.links.push(RawLink { value, ..RawLink::new(Action::Stored, store.at, slot) });
+    let next = follower.through_instruction(Write { step: store, slot, value, user: &after.unwrap_or(*store) })?;
+    follower.finish(next)
 }
 
 /// If `chain` ends at the allocation of a block that was freed before the moment `used`, adds that to it.
 pub(super) fn add_release(past: &mut Past<'_>, chain: &mut RawChain, used: Moment) -> Result<(), EngineError> {
-    let (End::Allocation, Some(&allocation)) = (chain.end, chain.links.last()) else { return Ok(()) };
+    let (End::Allocation, Some(allocation)) = (chain.end, chain.links.last().cloned()) else { return Ok(()) };
     let mut limit = used;
     let mut first = None;
     for _ in 0..LINKS_MAX {
@@ -137,7 +148,7 @@ pub(super) fn stale_pointer(past: &mut Past<'_>, chain: &RawChain) -> Result<Opt
     let step = past.inspector.go_to(read.at)?;
     let access = step.accesses().into_iter().find(|it| it.slot.overlap(read.slot).is_some() && it.base.is_gpr64());
     let Some(access) = access else { return Ok(None) };
-    let mut pointer = follow(past, &step, Slot::of(access.base), true)?;
+    let mut pointer = follow(past, &step, Slot::of(access.base), Hint::POINTER)?;
     if pointer.end != End::Allocation || pointer.links.last().and_then(|it| it.slot.overlap(read.slot)).is_none() {
         return Ok(None);
     }
@@ -159,8 +170,12 @@ pub(super) fn culprit(past: &Past<'_>, values: [u64; 2]) -> usize {
 struct Follower<'p, 'a> {
     past: &'p mut Past<'a>,
     links: Vec<RawLink>,
-    /// The present value is an address, and not yet an index or another number from which that was computed.
-    is_pointer: bool,
+    hint: Hint,
+    /// The number of links up to the last change of the value's type, and up to the last arithmetic.
+    typed: usize,
+    last_operation: usize,
+    loops: Loops,
+    unwritten: Option<Slot>,
     crosses_threads: bool,
     whole: Option<Whole>,
 }
@@ -173,7 +188,68 @@ struct Whole {
     contents: Vec<u8>,
 }
 
-impl Follower<'_, '_> {
+impl<'p, 'a> Follower<'p, 'a> {
+    fn new(past: &'p mut Past<'a>, hint: Hint) -> Self {
+        past.steps_seen = 0;
+        Self {
+            past,
+            links: Vec::new(),
+            hint,
+            typed: 0,
+            last_operation: 0,
+            loops: Loops::default(),
+            unwritten: None,
+            crosses_threads: false,
+            whole: None,
+        }
+    }
+
+    fn finish(mut self, mut next: Next) -> Result<RawChain, EngineError> {
+        let is_pointer = self.hint.is_pointer;
+        let mut writers = 0;
+        let end = loop {
+            let last_operation = self.last_operation;
+            let copies = self.links[last_operation..].iter().filter(|link| !link.is_local).count();
+            next = match next {
+                Next::End(end) => break end,
+                Next::Value(..)
+                    if copies >= LINKS_MAX || writers >= WRITERS_MAX || self.links.len() >= ALL_LINKS_MAX =>
+                {
+                    break End::Limit;
+                }
+                Next::Value(step, slot) => match self.through(&step, slot) {
+                    Err(EngineError::Interrupted) if self.past.inspector.is_late() => break End::Limit,
+                    next => next?,
+                },
+            };
+            writers = if self.last_operation == last_operation { writers + 1 } else { 0 };
+        };
+        self.change_type(false, self.hint.is_float);
+        let Self { links, crosses_threads, hint, unwritten, .. } = self;
+        Ok(RawChain { links, end, is_pointer, crosses_threads, hint, unwritten })
+    }
+
+    /// Notes whether an operation has given a floating-point number, and whether it has taken one.
+    fn change_type(&mut self, gives_float: bool, takes_float: bool) {
+        for link in &mut self.links[self.typed..] {
+            link.is_float = gives_float || self.hint.is_float;
+        }
+        self.typed = self.links.len();
+        self.hint.is_float = takes_float;
+    }
+
+    /// Ends the chain at a value that `slot` has had since the first step of the process.
+    fn at_start(&mut self, slot: Slot) -> Next {
+        if slot.is_memory() && self.past.layout.mapping(slot.start).is_some_and(Mapping::is_shared) {
+            return Next::End(End::Shared);
+        }
+        if self.past.inspector.first_snapshot().is_some() {
+            return Next::End(End::Dropped);
+        }
+        self.unwritten = Some(slot);
+        Next::End(if slot.is_memory() { End::Initial } else { End::Outside })
+    }
+
     /// If `load` is a step of a loop that copies the whole value, returns all of its source instead of `slot`.
     fn widened(&mut self, load: &Step, slot: Slot) -> Result<Slot, EngineError> {
         let Some(whole) = &self.whole else { return Ok(slot) };
@@ -197,17 +273,11 @@ impl Follower<'_, '_> {
         let link = |action, step: &Step| RawLink { value, ..RawLink::new(action, step.at, slot) };
         Ok(match writer {
             Writer::Instruction(step, part) => {
-                let next = self.through_instruction(&step, part)?;
-                match next {
-                    Next::End(End::Constant) => self.links.push(link(Action::Set, &step)),
-                    // An intermediate result would mean nothing to the user.
-                    Next::End(_) if value != user.value(slot) => {
-                        self.links.push(RawLink::new(Action::Computed, step.at, slot));
-                    }
-                    Next::End(_) => self.links.push(link(Action::Computed, &step)),
-                    Next::Value(..) => {}
+                let value = value.map(|bits| bits >> (8 * (part.start - slot.start)));
+                match self.through_instruction(Write { step: &step, slot: part, value, user })? {
+                    Next::Value(step, input) if !input.is_memory() => self.round_of_register(&step, input)?,
+                    next => next,
                 }
-                next
             }
             Writer::Outside(step) => {
                 if let Some(block) = value.and_then(|address| self.past.layout.allocated_block(&step, address)) {
@@ -223,6 +293,13 @@ impl Follower<'_, '_> {
             {
                 Next::Value(Box::new(call), Slot { register: Register::RCX, ..slot })
             }
+            Writer::Caller(first)
+                if slot.register != Register::RAX
+                    && self.past.inspector.may_inherit(first.thread)
+                    && self.past.previous(&first)?.is_none() =>
+            {
+                self.at_start(slot)
+            }
             Writer::Caller(_) => Next::End(End::Outside),
             Writer::Nothing | Writer::Heap(_) | Writer::Unknown => Next::End(End::Limit),
         })
@@ -230,12 +307,18 @@ impl Follower<'_, '_> {
 
     fn through_memory(&mut self, load: &Step, slot: Slot) -> Result<Next, EngineError> {
         let slot = self.widened(load, slot)?;
-        let read = RawLink::new(Action::Read, load.at, slot);
+        let action = if std::mem::take(&mut self.loops.has_skipped) { Action::Skipped } else { Action::Read };
+        if action == Action::Read && reads_canary(load) {
+            return Ok(Next::End(End::Constant));
+        }
+        let read = RawLink::new(action, load.at, slot);
         if self.past.layout.is_constant(slot.start) {
             // What matters about a table is how the program has chosen the entry.
             let access = load.accesses().into_iter().find(|access| access.slot.overlap(slot).is_some());
             let chooser = access.and_then(|it| [it.index, it.base].into_iter().find(|register| register.is_gpr()));
             self.links.push(read);
+            self.change_type(false, false);
+            self.hint.symptom = Symptom::Unknown;
             return Ok(chooser.map_or(Next::End(End::Constant), |it| Next::Value(Box::new(*load), Slot::of(it))));
         }
         let writer = self.past.memory_writer(load, slot)?;
@@ -245,7 +328,7 @@ impl Follower<'_, '_> {
             let restores = matches!(load.instruction.mnemonic(), Mnemonic::Pop | Mnemonic::Leave | Mnemonic::Ret);
             if !restores || store.instruction.mnemonic() != Mnemonic::Push {
                 let is_local = !restores && is_same_thread && self.past.layout.is_on_stack(load, slot.start);
-                self.links.push(RawLink { is_local, ..read });
+                self.links.push(RawLink { is_local: is_local && action == Action::Read, ..read });
                 self.links.push(RawLink { is_local, ..RawLink::new(Action::Stored, store.at, part) });
                 self.past.steps_seen = 0;
                 if part.size < slot.size && slot.size <= 8 && self.whole.is_none() {
@@ -253,12 +336,22 @@ impl Follower<'_, '_> {
                     let contents = self.past.inspector.read(slot.start, slot.size as usize)?;
                     self.whole = Some(Whole { link: self.links.len() - 1, slot, contents });
                 }
+                if part == slot
+                    && action == Action::Read
+                    && let Some(next) = self.round_of_store(load, &store, slot)?
+                {
+                    return Ok(next);
+                }
             }
-            return self.through_instruction(&store, part);
+            return self.through_instruction(Write { step: &store, slot: part, value: None, user: load });
         }
         self.links.push(read);
         Ok(match writer {
             Writer::Heap(call) => self.through_heap(&call, slot)?,
+            // Go's allocator does not clear the memory that it gets from the kernel.
+            Writer::Outside(step) if self.past.layout.go_function(step.at.ip) == Some("runtime.sysMmap") => {
+                Next::End(End::Unwritten)
+            }
             Writer::Outside(step) => {
                 // The value of another rank matters as much as that of another thread.
                 self.crosses_threads |= self.past.inspector.is_of_rank();
@@ -268,7 +361,7 @@ impl Follower<'_, '_> {
                 });
                 Next::End(End::Outside)
             }
-            Writer::Nothing => Next::End(End::Initial),
+            Writer::Nothing => self.at_start(slot),
             Writer::Instruction(..) | Writer::Caller(_) | Writer::Unknown => Next::End(End::Limit),
         })
     }
@@ -287,65 +380,5 @@ impl Follower<'_, '_> {
         }
         self.links.push(RawLink::of_heap(call));
         Ok(Next::End(End::Unwritten))
-    }
-
-    fn through_instruction(&mut self, step: &Step, slot: Slot) -> Result<Next, EngineError> {
-        self.is_pointer &= slot.size == 8;
-        let input = match step.source(slot) {
-            Source::Constant => return Ok(Next::End(End::Constant)),
-            Source::One(input) if self.is_frame_address(step, input) => return Ok(Next::End(End::Constant)),
-            Source::One(input) if input.size > 8 && slot.register.is_gpr64() => None,
-            Source::One(input) => Some(input),
-            Source::Several(inputs) => self.main_input(step, &inputs)?,
-        };
-        Ok(input.map_or(Next::End(End::Computed), |input| Next::Value(Box::new(*step), input)))
-    }
-
-    /// Whether the instruction takes the address of a local variable.
-    fn is_frame_address(&self, step: &Step, input: Slot) -> bool {
-        let is_offset = input.register == Register::RBP && step.instruction.mnemonic() == Mnemonic::Lea;
-        input.register == Register::RSP || is_offset && self.past.layout.is_on_stack(step, step.get(Register::RBP))
-    }
-
-    /// The input of a computation that the chain follows, if one stands out.
-    fn main_input(&mut self, step: &Step, inputs: &[Slot]) -> Result<Option<Slot>, EngineError> {
-        let &[first, second] = inputs else { return Ok(None) };
-        if self.is_pointer
-            && first.size == 8
-            && matches!(step.instruction.mnemonic(), Mnemonic::Add | Mnemonic::Lea)
-            && let Some(values) = self.past.value(step, first)?.zip(self.past.value(step, second)?)
-        {
-            let mut values: [u64; 2] = values.into();
-            if step.instruction.mnemonic() == Mnemonic::Lea {
-                values[1] = values[1].wrapping_mul(step.instruction.memory_index_scale().into());
-            }
-            let chosen = culprit(self.past, values);
-            self.is_pointer = !self.past.layout.is_readable(values[1 - chosen]);
-            return Ok(Some(inputs[chosen]));
-        }
-        // An update such as `total += amount` goes on with the variable's earlier value.
-        let updated =
-            self.links.last().filter(|link| link.action == Action::Stored && !link.is_local).map(|it| it.slot);
-        let loads = [self.nearby_load(step, first)?, self.nearby_load(step, second)?];
-        let is_updated = |load: &Option<Slot>| load.zip(updated).is_some_and(|(load, it)| load.overlap(it).is_some());
-        Ok(loads.iter().position(is_updated).map(|index| inputs[index]))
-    }
-
-    /// The memory from which the thread has just loaded `slot`.
-    fn nearby_load(&mut self, user: &Step, mut slot: Slot) -> Result<Option<Slot>, EngineError> {
-        let mut step = *user;
-        for _ in 0..NEARBY_STEPS {
-            if slot.is_memory() && !self.past.layout.is_on_stack(user, slot.start) {
-                return Ok(Some(slot));
-            }
-            let Some(previous) = self.past.previous(&step)? else { break };
-            step = previous;
-            match step.written(slot).map(|part| step.source(part)) {
-                Some(Source::One(input)) => slot = input,
-                Some(_) => break,
-                None => {}
-            }
-        }
-        Ok(None)
     }
 }

@@ -1,6 +1,6 @@
 //! The answer of `relive why` as JSON. `docs/why.md` lists the keys.
 
-use super::{Cause, Chain, Failure, Finding, Link, Site};
+use super::{Cause, Chain, Computation, Failure, Finding, Link, Site};
 use relive_processes::launch::signals;
 use relive_processes::launch::supervise::Outcome;
 use relive_timeline::frame_json;
@@ -46,7 +46,7 @@ impl Cause {
                     let stack: Value = exception.stack.iter().map(frame_json).collect();
                     all["exception"] = json!({ "text": exception.text, "place": place, "stack": stack });
                 }
-                all["chains"] = explanation.chains.iter().map(chain).collect();
+                all["chains"] = explanation.chains.iter().map(|it| chain(self, it)).collect();
                 all["notes"] = json!(explanation.notes);
             }
         }
@@ -86,6 +86,7 @@ fn failure(failure: Failure, at: &Site) -> Value {
 pub fn site(site: &Site) -> Value {
     json!({
         "rank": site.rank,
+        "process": site.process,
         "thread": site.thread,
         "logical_thread": site.logical_thread,
         "position": site.position,
@@ -96,8 +97,21 @@ pub fn site(site: &Site) -> Value {
     })
 }
 
-fn chain(chain: &Chain) -> Value {
-    json!({ "links": chain.links.iter().map(link).collect::<Value>(), "end": chain.end })
+fn chain(cause: &Cause, chain: &Chain) -> Value {
+    let with_computation = |it: &Link| {
+        let mut all = link(it);
+        all["computation"] = json!(it.computation.as_ref().map(|known| computation(cause, &it.site, known)));
+        all
+    };
+    json!({ "links": chain.links.iter().map(with_computation).collect::<Value>(), "end": chain.end })
+}
+
+fn computation(cause: &Cause, site: &Site, computation: &Computation) -> Value {
+    let operands =
+        computation.operands.iter().map(|it| json!({ "value": it.value, "command": cause.operand_command(site, it) }));
+    let (followed, rule) = computation.followed.unzip();
+    let operands: Value = operands.collect();
+    json!({ "expression": computation.expression, "operands": operands, "followed": followed, "rule": rule })
 }
 
 /// The keys of a link.

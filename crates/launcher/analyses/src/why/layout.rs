@@ -5,8 +5,9 @@ use object::read::elf::ElfFile64;
 use object::{LittleEndian, Object, ObjectSymbol, ReadCache};
 use relive_checkpoints::inspector::Step;
 use relive_checkpoints::operands::Slot;
+use relive_debuginfo::frames::is_system_module;
 use relive_debuginfo::locate::Unwinder;
-use relive_debuginfo::names::base_name;
+use relive_debuginfo::names::{Frame, base_name};
 use relive_debuginfo::stacks::RawModule;
 use relive_languages::Language;
 use relive_processes::maps::Mapping;
@@ -43,6 +44,31 @@ impl Layout {
 
     pub(super) fn is_go(&self) -> bool {
         self.language == Some(Language::Go)
+    }
+
+    /// The name of the Go function around `address`.
+    pub(super) fn go_function(&self, address: u64) -> Option<&str> {
+        let bias = self.unwinder.module(address).filter(|_| self.is_go())?.bias;
+        Some(self.unwinder.go_tables(address)?.function_around(address.wrapping_sub(bias))?.0)
+    }
+
+    pub(super) fn is_in_libm(&self, address: u64) -> bool {
+        let name = self.unwinder.module(address).map(|it| base_name(it.path()));
+        name.is_some_and(|name| name.starts_with("libm.so") || name.starts_with("libm-"))
+    }
+
+    /// The usual name of the function of libm that begins at `address`. Its aliases are longer.
+    pub(super) fn name_in_libm(&self, address: u64) -> Option<String> {
+        let names = self.functions(address, |_| true).into_iter().filter(|it| it.1 == address);
+        names.map(|it| it.0).min_by_key(String::len)
+    }
+
+    /// Whether `address` is in the C library or in Go's runtime, whose arithmetic and tests mean nothing to the user.
+    pub(super) fn is_in_library(&self, address: u64) -> bool {
+        let module = self.unwinder.module(address).map(|it| it.path().to_owned());
+        let is_of_go =
+            |name: &str| ["runtime.", "runtime/", "internal/", "sync."].iter().any(|it| name.starts_with(it));
+        is_system_module(&Frame { module, ..Frame::default() }) || self.go_function(address).is_some_and(is_of_go)
     }
 
     /// Whether one logical thread has made both steps. Go's code has its goroutine in r14.

@@ -1,12 +1,15 @@
 //! Visits the moments of a chain in their order, and gives each link its stack, locks, variable and value.
 
-use super::follow::{RawChain, RawLink};
+use super::follow::{RawChain, RawLink, RawOperation};
 use super::layout::Layout;
+use super::number::{Number, float_type};
 use super::past::{Past, word};
-use super::report::{Action, Chain, Link, Site};
+use super::report::{Action, Chain, Computation, Link, Operand, Site};
 use crate::logical::Reader;
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::Step;
+use relive_checkpoints::operands::Slot;
+use relive_checkpoints::operands::operation::Kind;
 use relive_checkpoints::position;
 use relive_debuginfo::frames;
 use relive_debuginfo::names::{Frame, Scalar, ScalarKind, Symbols};
@@ -65,6 +68,27 @@ impl<'a> Namer<'a> {
         users_index(&frames).map(|index| indices[index])
     }
 
+    /// The same for the code of a Go test, which the toolchain knows by the names of its files.
+    pub(super) fn test_frame(&self, stack: &RawStack) -> Option<usize> {
+        let (frames, indices) = self.frames(stack);
+        frames
+            .iter()
+            .position(|it| it.file.as_ref().is_some_and(|file| file.ends_with("_test.go")))
+            .map(|it| indices[it])
+    }
+
+    /// Whether the instruction at `address` is the user's, or inlined into the user's code.
+    pub(super) fn is_users(&self, address: u64) -> bool {
+        users_index(&self.symbols().positions(address)).is_some()
+    }
+
+    /// The user's file and line that have the instruction at `address`.
+    pub(super) fn line(&self, address: u64) -> Option<(String, u32)> {
+        let mut frames = self.symbols().positions(address);
+        let frame = frames.swap_remove(users_index(&frames)?);
+        frame.file.zip(frame.line)
+    }
+
     pub(super) fn site(&self, past: &mut Past<'_>, at: Moment) -> Result<Site, EngineError> {
         let (step, stack) = past.stack_at(at)?;
         self.present_site(past, &step, &stack)
@@ -86,6 +110,7 @@ impl<'a> Namer<'a> {
         };
         Ok(Site {
             rank: self.recording.manifest.mpi.as_ref().map(|it| it.rank),
+            process: self.recording.process_of(step.thread).map_or(0, |it| it.index),
             thread,
             logical_thread,
             position: position::format(step.at),
@@ -108,7 +133,13 @@ impl<'a> Namer<'a> {
     fn member(&self, step: &Step, address: u64) -> Option<(String, Option<Scalar>)> {
         let access = step.accesses().into_iter().find(|access| access.slot.range().contains(&address))?;
         let typed = self.symbols().by_type(step.at.ip, access.slot.size, address - access.slot.start)?;
-        Some((typed.member?, typed.scalar))
+        let member = typed.member?;
+        // Go names the type of a generic function's argument by all of its fields.
+        let of_shape = member
+            .strip_prefix("go.shape.struct")
+            .and_then(|it| it.rsplit_once('}'))
+            .map(|(_, path)| format!("struct{path}"));
+        Some((of_shape.unwrap_or(member), typed.scalar))
     }
 
     fn visit(&self, past: &mut Past<'_>, raw: &RawLink) -> Result<Visited, EngineError> {
@@ -129,6 +160,13 @@ impl<'a> Namer<'a> {
         }
         let (variable, scalar) = named.unzip();
         let scalar = scalar.flatten().filter(|scalar| scalar.offset == 0 && scalar.size == slot.size);
+        // A literal that the compiler has put in memory has no name.
+        let is_literal = action == Action::Read
+            && raw.is_float
+            && scalar.is_none()
+            && past.layout.is_constant(slot.start)
+            && step.instruction.is_ip_rel_memory_operand();
+        let action = if is_literal { Action::Set } else { action };
         let address = slot.is_memory().then_some(slot.start);
         Ok(Visited {
             link: Link {
@@ -141,6 +179,7 @@ impl<'a> Namer<'a> {
                 value: None,
                 is_part: false,
                 is_local,
+                computation: raw.operation.as_ref().map(|it| self.computation(it)),
             },
             scalar,
             contents,
@@ -181,20 +220,42 @@ impl<'a> Namer<'a> {
                     steps: [past.inspector.mpi_steps_at(at)?, past.inspector.mpi_steps_at(after)?],
                     address: slot.start,
                     contents: last.contents.clone(),
-                    scalar: last.scalar.clone(),
-                    is_pointer: raw.is_pointer,
+                    scalar: last.scalar.clone().or(float_type(slot.size).filter(|_| raw.hint.is_float)),
+                    hint: raw.hint,
                 })
             }
             _ => None,
         };
         let mut links = Vec::new();
         for (Visited { link, scalar, contents }, raw_link) in visited.into_iter().zip(&raw.links) {
+            let scalar = scalar.or(float_type(link.size).filter(|_| raw_link.is_float));
             let value = raw_link.value.or(word(&contents));
-            let value = value.map(|bits| self.text(bits, scalar.as_ref(), link.size, raw.is_pointer));
+            let value = value
+                .map(|bits| self.text(bits, scalar.as_ref(), link.size, raw.is_pointer && link.computation.is_none()));
             links.push(Link { value, ..link });
         }
-        let is_dropped = raw.end == super::End::Initial && past.inspector.first_snapshot().is_some();
-        Ok(Chain { links, received, end: if is_dropped { super::End::Dropped } else { raw.end } })
+        Ok(Chain { links, received, end: raw.end, unwritten: raw.unwritten.map(|slot| (slot, raw.hint)) })
+    }
+
+    fn computation(&self, raw: &RawOperation) -> Computation {
+        let operand = |&(slot, number): &(Slot, Number)| Operand {
+            value: self.text(number.bits, float_type(slot.size).filter(|_| number.is_float).as_ref(), slot.size, false),
+            selector: super::value::selector(slot, number.is_float),
+        };
+        let operands: Vec<Operand> = raw.operands.iter().map(operand).collect();
+        let plain = raw.kind.expression(&operands.iter().map(|it| it.value.as_str()).collect::<Vec<_>>());
+        let expression = match raw.scaling {
+            (1, 0) => plain,
+            (1, offset) => format!("{plain} + {offset}"),
+            (scale, 0) => format!("{plain} * {scale}"),
+            (scale, offset) => format!("{plain} * {scale} + {offset}"),
+        };
+        Computation {
+            expression,
+            is_comparison: raw.kind == Kind::Comparison,
+            operands,
+            followed: raw.choice.map(|it| (it.index, it.rule)),
+        }
     }
 
     fn text(&self, bits: u64, scalar: Option<&Scalar>, size: u64, is_pointer: bool) -> String {
@@ -202,6 +263,7 @@ impl<'a> Namer<'a> {
         const NUMBER_MAX: u64 = 1 << 32;
         let is_address = match scalar {
             Some(scalar) => scalar.kind == ScalarKind::Pointer,
+            None if size == 8 && is_pointer && self.symbols().global(bits).is_some() => true,
             None => size == 8 && (is_pointer && bits == 0 || bits.cast_signed().unsigned_abs() >= NUMBER_MAX),
         };
         if !is_address {
@@ -225,7 +287,7 @@ fn share(read: &mut Visited, store: &mut Visited) {
         let (from, to) = if read.link.variable.is_some() { (read, store) } else { (store, read) };
         if to.link.variable.is_none() {
             to.link.variable.clone_from(&from.link.variable);
-            to.scalar.clone_from(&from.scalar);
+            to.scalar = from.scalar.clone().or(to.scalar.take());
         }
     }
 }

@@ -2,7 +2,10 @@
 //! a register, and what last happened to some memory.
 
 use super::buffered;
+use super::callees::Names;
 use super::layout::Layout;
+use super::number::{Number, Symptom};
+use super::rounds::{self, Likeness};
 use iced_x86::{Decoder, DecoderOptions, Instruction, InstructionInfoFactory, Mnemonic, Register};
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::{Hit, Inspector, Sought, Step};
@@ -19,6 +22,8 @@ const FURTHER_TICKS: u64 = 512;
 const STEPS_MAX: usize = 3000;
 /// It gives up after this many of those.
 const LEAPS_MAX: usize = 32;
+/// The longest call instruction that compilers emit.
+const CALL_BYTES_MAX: u64 = 8;
 /// How much of a stack is unwound.
 const STACK_BYTES: usize = 256 << 10;
 
@@ -58,6 +63,7 @@ pub(super) struct Past<'a> {
     pub(super) inspector: Inspector<'a>,
     /// The layout at the failure.
     pub(super) layout: Layout,
+    pub(super) names: Names,
     /// The last log: all steps of one thread from the first of them to the moment `logged_until`.
     log: Vec<Step>,
     logged_until: Moment,
@@ -76,6 +82,7 @@ impl<'a> Past<'a> {
             has_store_buffers,
             inspector,
             layout,
+            names: Names::default(),
             log: Vec::new(),
             logged_until: Moment::START,
             steps_seen: 0,
@@ -118,14 +125,55 @@ impl<'a> Past<'a> {
 
     /// The last time before `step` at which its thread was at one of `instructions`.
     pub(super) fn last_execution(&mut self, step: &Step, instructions: Vec<u64>) -> Result<Option<Step>, EngineError> {
-        let sought = Sought { instructions, thread: Some(step.thread), ..Sought::default() };
-        self.inspector.last_hit(&sought, step.at)?.map(|hit| self.inspector.go_to(hit.stop.at)).transpose()
+        self.last_execution_with(step, Sought { instructions, ..Sought::default() })
+    }
+
+    pub(super) fn last_execution_with(&mut self, step: &Step, sought: Sought) -> Result<Option<Step>, EngineError> {
+        // A goroutine changes its thread and its stack. The runtime's own code may run on behalf of another one.
+        let is_goroutine = self.layout.go_function(step.at.ip).is_some();
+        let sought = if is_goroutine {
+            Sought { stack: None, ..sought }
+        } else {
+            Sought { thread: Some(step.thread), ..sought }
+        };
+        let mut limit = step.at;
+        let mut on_thread = None;
+        for _ in 0..LEAPS_MAX {
+            let Some(hit) = self.inspector.last_hit(&sought, limit)? else { break };
+            let found = self.inspector.go_to(hit.stop.at)?;
+            if !is_goroutine || self.layout.is_same_thread(&found, step) {
+                return Ok(Some(found));
+            }
+            on_thread = on_thread.or(Some(found).filter(|it| it.thread == step.thread));
+            limit = found.at;
+        }
+        Ok(on_thread.filter(|_| self.layout.is_in_library(step.at.ip)))
+    }
+
+    /// The call that has just returned to `step`, if it follows one.
+    pub(super) fn call_before(&mut self, step: &Step) -> Result<Option<Step>, EngineError> {
+        let stack = step.get(Register::RSP);
+        let is_call = |it: &Instruction| {
+            it.next_ip() == step.at.ip && matches!(it.mnemonic(), Mnemonic::Call | Mnemonic::Syscall)
+        };
+        self.step_before(step.thread, step.at)?;
+        if let Some(call) =
+            self.log.iter().rfind(|it| it.at < step.at && is_call(&it.instruction) && it.get(Register::RSP) == stack)
+        {
+            return Ok(Some(*call));
+        }
+        let mut instructions = Vec::new();
+        for address in step.at.ip.saturating_sub(CALL_BYTES_MAX)..step.at.ip {
+            instructions.extend(is_call(&self.inspector.instruction_at(address)?).then_some(address));
+        }
+        if instructions.is_empty() {
+            return Ok(None);
+        }
+        self.last_execution_with(step, Sought { instructions, stack: Some(stack), ..Sought::default() })
     }
 
     /// The last time before `step` at which its thread made the call that returns to `address`.
     pub(super) fn last_call(&mut self, step: &Step, address: u64) -> Result<Option<Step>, EngineError> {
-        /// The longest call instruction that compilers emit.
-        const CALL_BYTES_MAX: u64 = 8;
         self.last_execution(step, (address.saturating_sub(CALL_BYTES_MAX)..address).collect())
     }
 
@@ -172,13 +220,21 @@ impl<'a> Past<'a> {
         Ok((step, snapshot))
     }
 
-    /// The value of `slot` before `step`, if it is a general register or at most a word of memory.
+    /// The value of `slot` before `step`, if it has at most eight bytes.
     pub(super) fn value(&mut self, step: &Step, slot: Slot) -> Result<Option<u64>, EngineError> {
-        if !slot.is_memory() || slot.size > 8 {
+        if slot.register.is_gpr64() || slot.size > 8 {
             return Ok(step.value(slot));
         }
         self.inspector.go_to(step.at)?;
-        Ok(word(&self.inspector.read(slot.start, slot.size as usize)?))
+        if slot.is_memory() {
+            return Ok(word(&self.inspector.read(slot.start, slot.size as usize)?));
+        }
+        let bytes = self.inspector.vector(slot.register)?.unwrap_or_default();
+        Ok(bytes.get(slot.start as usize..slot.range().end as usize).and_then(word))
+    }
+
+    pub(super) fn number(&mut self, step: &Step, slot: Slot, is_float: bool) -> Result<Option<Number>, EngineError> {
+        Ok(self.value(step, slot)?.map(|bits| Number::new(bits, slot.size, is_float)))
     }
 
     /// What gave the memory of `slot` the value that it has before `step`.
@@ -292,11 +348,17 @@ impl<'a> Past<'a> {
                 _ if slot.register == Register::RAX && (calls_outside || has_changed) => {
                     return Ok((Writer::Outside(step), value));
                 }
+                _ if slot.register == Register::ZMM0
+                    && calls_outside
+                    && self.value(&step, slot)? != self.value(&next, slot)? =>
+                {
+                    return Ok((Writer::Outside(step), self.value(&next, slot)?));
+                }
                 _ if has_changed => return Ok((Writer::Caller(next), value)),
                 _ => {}
             }
             next = step;
-            if self.steps_seen > STEPS_MAX && slot.register.is_gpr64() {
+            if self.steps_seen > STEPS_MAX {
                 leaps += 1;
                 match self.leap(&step, slot)? {
                     Leap::To(earlier) => next = earlier,
@@ -348,13 +410,14 @@ impl<'a> Past<'a> {
         let is_jump = step.instruction.mnemonic() == Mnemonic::Jmp;
         // A stub of the linker is entered in the middle of its section.
         let (Some(function), false) = (function, is_jump) else { return Ok(Leap::To(*step)) };
-        let is_result = matches!(slot.register, Register::RAX | Register::RDX);
+        let is_result = matches!(slot.register, Register::RAX | Register::RDX | Register::ZMM0 | Register::ZMM1);
         let mut factory = InstructionInfoFactory::new();
         let mut is_adjusted = false;
         let mut stops = vec![function.start];
         for instruction in self.instructions(function)? {
             let mut used = factory.info(&instruction).used_registers().iter();
             let sets = used.any(|it| writes(it.access()) && it.register().full_register() == slot.register);
+            let sets = sets && instruction.mnemonic() != Mnemonic::Vzeroupper;
             if sets && (Step { instruction, ..*step }).adjusts(slot) {
                 is_adjusted = true;
             } else if sets || is_result && instruction.mnemonic() == Mnemonic::Call {
@@ -367,6 +430,18 @@ impl<'a> Past<'a> {
         let Some(mut found) = self.last_execution(step, stops)? else { return Ok(lost) };
         if let Some(part) = found.written(slot) {
             return Ok(Leap::Ends(Writer::Instruction(found, part), if is_adjusted { None } else { step.value(slot) }));
+        }
+        if found.is_conditional_move()
+            && let Some(number) = self.number(&found, slot, false)?
+        {
+            // A loop seeks a minimum or a maximum.
+            found = rounds::in_register(
+                self,
+                &found,
+                slot,
+                Likeness { number, symptom: Symptom::Unknown, is_exact: true, base: 0.0 },
+            )?
+            .step;
         }
         if is_result && found.instruction.mnemonic() == Mnemonic::Call {
             let returned = self.last_execution(step, vec![found.instruction.next_ip()])?;

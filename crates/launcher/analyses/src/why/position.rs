@@ -1,10 +1,13 @@
 //! `--at`: starts at a position that the user has named.
 
+use super::follow::{RawChain, follow_store};
 use super::layout::Layout;
+use super::past::Past;
 use super::start::{Start, Suspect};
-use super::{Failure, WhyError};
+use super::{End, Failure, WhyError};
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::{Inspector, Step};
+use relive_checkpoints::operands::Slot;
 use relive_session::replay::Replayer;
 use relive_trace::control::debugger::Moment;
 
@@ -35,4 +38,18 @@ pub(super) fn start(step: &Step) -> Start {
         .find(|it| it.writes && it.slot.size > 0 && !step.instruction.is_stack_instruction());
     let suspect = store.map_or(Suspect::Path, |it| Suspect::Stored(it.slot));
     Start { failure: Failure::Position, step: *step, suspect }
+}
+
+/// The chain of what `store` writes to `slot`. If that is a vector of results, each of its first elements has one.
+pub(super) fn stored(past: &mut Past<'_>, store: &Step, slot: Slot) -> Result<Vec<RawChain>, EngineError> {
+    const ELEMENTS_MAX: u64 = 4;
+    let whole = follow_store(past, store, slot)?;
+    let Some(last) = whole.links.last().filter(|it| it.slot.size > 8 && whole.end == End::Computed) else {
+        return Ok(vec![whole]);
+    };
+    let bytes = (past.inspector.instruction_at(last.at.ip)?.memory_size().element_size() as u64).clamp(1, 8);
+    (0..ELEMENTS_MAX)
+        .filter_map(|index| slot.part(index * bytes, bytes))
+        .map(|it| follow_store(past, store, it))
+        .collect()
 }

@@ -1,5 +1,7 @@
 //! The result of `relive why`. Its text is as the program's files have it, so it may contain control characters.
 
+use super::number::Hint;
+use relive_checkpoints::operands::Slot;
 use relive_debuginfo::names::Frame;
 use relive_languages::Language;
 use relive_languages::exceptions::Exception;
@@ -80,6 +82,8 @@ pub enum Failure {
 pub struct Site {
     /// The rank, in an MPI job.
     pub rank: Option<u32>,
+    /// The number of the process.
+    pub process: u32,
     /// The thread's name, such as `0.1`.
     pub thread: String,
     /// The logical thread, such as `goroutine 7` or `thread 0.1`.
@@ -105,6 +109,8 @@ pub struct Chain {
     pub end: End,
     /// If an MPI call may have written the value in the last link: what is needed to go on in the sender.
     pub received: Option<Received>,
+    /// Where the value is, if the process may have inherited it.
+    pub(super) unwritten: Option<(Slot, Hint)>,
 }
 
 /// A value that a rank has got from outside.
@@ -119,7 +125,7 @@ pub struct Received {
     /// The value.
     pub contents: Vec<u8>,
     pub(super) scalar: Option<relive_debuginfo::names::Scalar>,
-    pub(super) is_pointer: bool,
+    pub(super) hint: Hint,
 }
 
 /// Something that a thread did with the value.
@@ -143,6 +149,58 @@ pub struct Link {
     pub is_part: bool,
     /// The value only passed through the thread's own stack.
     pub is_local: bool,
+    /// How it was computed, if that is known.
+    pub computation: Option<Computation>,
+}
+
+/// One arithmetic operation.
+#[derive(Clone, Debug)]
+pub struct Computation {
+    /// The operation with the values of its operands, such as `2.5 * -1e30`.
+    pub expression: String,
+    /// It compares them.
+    pub is_comparison: bool,
+    /// The operands.
+    pub operands: Vec<Operand>,
+    /// The index of the one with which the chain goes on, and the reason.
+    pub followed: Option<(usize, Rule)>,
+}
+
+/// An input of a [`Computation`].
+#[derive(Clone, Debug)]
+pub struct Operand {
+    /// Its value.
+    pub value: String,
+    /// The argument of `--value` that names it at the link's position.
+    pub selector: String,
+}
+
+/// Why an operand is taken to explain a result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Rule {
+    /// There is no other.
+    Only,
+    /// The others are literals.
+    Variable,
+    /// It is the first NaN, or else the first infinity.
+    NotFinite,
+    /// A minimum, a maximum or a mask has let it through.
+    Selected,
+    /// It outweighs the other term.
+    Dominant,
+    /// It is the larger term of a result that is far too large.
+    Larger,
+    /// It is the factor or divisor that does most to the size of the result.
+    Extreme,
+    /// It is a factor or a divisor of zero.
+    Zero,
+    /// It gives the result its sign.
+    Negative,
+    /// It is a running total, which has the larger part of this round's change.
+    Updated,
+    /// It is what this round has added to a running total.
+    Added,
 }
 
 /// The kind of a [`Link`].
@@ -169,6 +227,10 @@ pub enum Action {
     Sent,
     /// It passed it to a reduction.
     Contributed,
+    /// The chain has passed over rounds of a loop, to the first moment with such a value.
+    Skipped,
+    /// The thread forked the process of the later links, which inherited the value.
+    Forked,
     /// The thread allocated the block.
     Allocated,
     /// It freed the block.
@@ -199,6 +261,12 @@ pub enum End {
     Reduction,
     /// It came from an MPI call, and could not be found in the sender.
     Message,
+    /// It has built up over many rounds of a loop.
+    Accumulated,
+    /// It came from the parent process, and could not be followed there.
+    Inherited,
+    /// This process has not written the memory, which it shares with a file or another process.
+    Shared,
     /// The chain is longer than relive follows.
     Limit,
 }

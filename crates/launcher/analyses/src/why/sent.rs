@@ -3,15 +3,13 @@
 use super::follow::{RawChain, RawLink, follow};
 use super::layout::Layout;
 use super::naming::Namer;
+use super::number::{DOMINANCE, Number};
 use super::past::Past;
 use super::{Action, Chain, End, Question, Received, WhyError, inspect};
 use crate::logical;
 use relive_checkpoints::EngineError;
 use relive_checkpoints::operands::Slot;
 use relive_session::replay::Replayer;
-
-/// A contribution stands out if it is this many times as large as all others together.
-const DOMINANCE: f64 = 10.0;
 
 /// A value in the buffer of an MPI call.
 #[derive(Clone, Copy, Debug)]
@@ -48,29 +46,38 @@ pub fn follow_sent(replayer: Replayer, sent: &Sent<'_>, question: &Question<'_>)
         let past = &mut Past::new(inspector, layout);
         let call = past.step_before(sent.thread, at)?.ok_or(EngineError::Unrepeatable)?;
         let slot = Slot::memory(sent.address, sent.received.contents.len() as u64);
-        let is_pointer = sent.received.is_pointer;
-        let mut raw = RawChain { links: Vec::new(), end: End::Limit, is_pointer, crosses_threads: false };
+        let hint = sent.received.hint;
+        let mut raw = RawChain { is_pointer: hint.is_pointer, ..RawChain::new(Vec::new(), End::Limit) };
         if !sent.is_only_listed {
             past.inspector.deadline = question.deadline;
-            raw = follow(past, &call, slot, is_pointer)?;
+            raw = follow(past, &call, slot, hint)?;
             past.inspector.deadline = None;
         }
         // The first link is the read of the buffer, unless the time was up.
-        raw.links.splice(..raw.links.len().min(1), [RawLink::new(Action::Sent, call.at, slot)]);
+        raw.links.splice(
+            ..raw.links.len().min(1),
+            [RawLink { is_float: hint.is_float, ..RawLink::new(Action::Sent, call.at, slot) }],
+        );
         Ok((namer.chain(past, &raw, Some(("", sent.received.scalar.clone())))?, contents))
     })
 }
 
-/// The index of the only contribution that equals the result, or that outweighs the others.
-pub fn outstanding(contributions: &[(Chain, Vec<u8>)], result: &[u8]) -> Option<usize> {
-    let equal: Vec<usize> = (0..contributions.len()).filter(|&index| contributions[index].1 == result).collect();
+/// The index of the only contribution that equals the result, or of one that stands out as an operand would.
+pub fn outstanding(contributions: &[(Chain, Vec<u8>)], received: &Received) -> Option<usize> {
+    let equal: Vec<usize> =
+        (0..contributions.len()).filter(|&index| contributions[index].1 == received.contents).collect();
     if let [only] = equal[..] {
         return Some(only);
     }
     let size = |(chain, _): &(Chain, Vec<u8>)| Some(chain.links.first()?.value.as_ref()?.parse::<f64>().ok()?.abs());
     let sizes: Vec<f64> = contributions.iter().map(size).collect::<Option<_>>()?;
+    if let Some(first) = sizes.iter().position(|it| it.is_nan()).or(sizes.iter().position(|it| it.is_infinite())) {
+        let is_result = equal.is_empty() || equal.contains(&first) || sizes[first].is_nan();
+        return is_result.then_some(first);
+    }
     let largest = (0..sizes.len()).max_by(|&one, &other| sizes[one].total_cmp(&sizes[other]))?;
     let others: f64 = sizes[..largest].iter().chain(&sizes[largest + 1..]).sum();
-    (equal.is_empty() && others.is_finite() && (sizes[largest].is_nan() || sizes[largest] > DOMINANCE * others))
-        .then_some(largest)
+    let is_outlier =
+        received.hint.is_float && Number::new(sizes[largest].to_bits(), 8, true).is_outlier(received.hint.symptom);
+    (equal.is_empty() && (sizes[largest] > DOMINANCE * others || is_outlier)).then_some(largest)
 }

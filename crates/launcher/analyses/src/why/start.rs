@@ -1,14 +1,15 @@
 //! Says what a failure was, and from which values its chains start.
 
-use super::condition;
-use super::follow::{RawChain, add_release, culprit, follow, follow_store, freed, stale_pointer};
+use super::follow::{RawChain, add_release, culprit, follow, freed, stale_pointer};
 use super::naming::Namer;
+use super::number::Hint;
 use super::past::{HeapCall, Past, Writer};
 use super::report::{End, Failure};
+use super::{condition, fatal_call, position};
 use iced_x86::{Mnemonic, Register};
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::Step;
-use relive_checkpoints::operands::{Access, Slot};
+use relive_checkpoints::operands::{Access, Slot, Source};
 use relive_processes::maps::Mapping;
 use relive_sys::linux::constants::{SIGBUS, SIGFPE, SIGILL, SIGSEGV};
 use relive_trace::control::debugger::Moment;
@@ -31,8 +32,8 @@ pub(super) enum Suspect {
     Nothing,
     Pointer(Slot),
     Number(Slot),
-    /// The operands of the test before the step, which is a call.
-    Condition,
+    /// The decision behind the step, which is a call that has led to this later one.
+    Condition(Box<Step>),
     /// The operands of the test that has led to the step, or to the user's call around it.
     Path,
     /// What the step stores in this memory.
@@ -82,8 +83,8 @@ pub(super) fn of_signal(
     }
     let call = users_call(past, namer, &step)?.unwrap_or(step);
     Ok(match signal {
-        SIGABRT => Start { failure: Failure::Abort, step: call, suspect: Suspect::Condition },
-        SIGILL => Start { failure: Failure::Signal, step: call, suspect: Suspect::Condition },
+        SIGABRT => Start { failure: Failure::Abort, step: call, suspect: Suspect::Condition(Box::new(step)) },
+        SIGILL => Start { failure: Failure::Signal, step: call, suspect: Suspect::Condition(Box::new(step)) },
         _ => Start { failure: Failure::Signal, step: call, suspect: Suspect::Nothing },
     })
 }
@@ -97,8 +98,13 @@ pub(super) fn without_signal(
     entry: u64,
 ) -> Result<Start, EngineError> {
     if failure != Failure::Unfinished {
-        if let Some(step) = users_call(past, namer, last)? {
-            return Ok(Start { failure, step, suspect: Suspect::Condition });
+        let (_, stack) = past.stack_at(last.at)?;
+        let call = match namer.test_frame(&stack).filter(|_| failure == Failure::FailedTest) {
+            Some(index) => past.last_call(last, stack.addresses[index])?,
+            None => users_call(past, namer, last)?,
+        };
+        if let Some(step) = call {
+            return Ok(Start { failure, step, suspect: Suspect::Condition(Box::new(*last)) });
         }
         if let Some(step) = return_of_main(past, last, entry)? {
             return Ok(Start { failure, step, suspect: Suspect::Number(Slot::of(Register::EAX)) });
@@ -193,23 +199,38 @@ fn in_allocator(past: &mut Past<'_>, step: &Step, function: HeapFunction) -> Res
     Ok(Start { failure, step: *step, suspect })
 }
 
+/// Whether the failure was decided where it happened. An exit status that is no literal has usually been passed along for a
+/// while, which explains nothing.
+pub(super) fn is_decided(past: &mut Past<'_>, namer: &Namer<'_>, start: &Start) -> Result<bool, EngineError> {
+    if start.failure != Failure::Exit {
+        return Ok(true);
+    }
+    if !matches!(start.suspect, Suspect::Condition(_)) || namer.line(start.step.at.ip).is_none() {
+        return Ok(false);
+    }
+    let status = Slot::of(if past.layout.is_go() { Register::EAX } else { Register::EDI });
+    past.steps_seen = 0;
+    let (writer, _) = past.register_writer(&start.step, status)?;
+    Ok(matches!(writer, Writer::Instruction(step, part) if step.source(part) == Source::Constant))
+}
+
 /// Follows the suspect of `start`.
 pub(super) fn chains(past: &mut Past<'_>, namer: &Namer<'_>, start: &Start) -> Result<Vec<RawChain>, EngineError> {
     let step = &start.step;
     let mut chains = match start.suspect {
         Suspect::Nothing => Vec::new(),
-        Suspect::Number(slot) => vec![follow(past, step, slot, false)?],
+        Suspect::Number(slot) => vec![follow(past, step, slot, Hint::NONE)?],
         Suspect::Pointer(slot) => {
-            let mut chain = follow(past, step, slot, true)?;
+            let mut chain = follow(past, step, slot, Hint::POINTER)?;
             add_release(past, &mut chain, step.at)?;
             vec![chain]
         }
-        Suspect::Condition => condition::of_call(past, step)?,
+        Suspect::Condition(ref last) => fatal_call::chains(past, namer, start, last)?,
         Suspect::Path => {
             let own = users_call(past, namer, step)?.unwrap_or(*step);
-            condition::of_path(past, &own)?
+            condition::of_path(past, namer, &own)?
         }
-        Suspect::Stored(slot) => vec![follow_store(past, step, slot)?],
+        Suspect::Stored(slot) => position::stored(past, step, slot)?,
         Suspect::Freed(call) => vec![freed(past, &call)?],
         Suspect::Headers(block) => return overwritten_header(past, step, block),
     };
@@ -223,15 +244,15 @@ pub(super) fn chains(past: &mut Past<'_>, namer: &Namer<'_>, start: &Start) -> R
     let choice = match &chains[..] {
         // The compiler has made a path of its own for a null pointer.
         [] if matches!(start.failure, Failure::BadAccess { .. }) => Some(step.at),
-        [] if matches!(start.suspect, Suspect::Condition) => Some(step.at),
         [only] => condition::choice(only),
         _ => None,
     };
     if let Some(at) = choice {
-        chains.extend(condition::behind_choice(past, at)?);
+        chains.extend(condition::behind_choice(past, namer, at)?);
     }
-    // An exit status has usually been passed along for a while, which explains nothing.
-    chains.retain(|chain| start.failure != Failure::Exit || chain.crosses_threads);
+    if !is_decided(past, namer, start)? {
+        chains.retain(|chain| chain.crosses_threads);
+    }
     Ok(chains)
 }
 
@@ -241,7 +262,7 @@ fn overwritten_header(past: &mut Past<'_>, step: &Step, block: Slot) -> Result<V
     for address in [block.start - 8, block.start - 8 + chunk_bytes] {
         let header = Slot::memory(address, 8);
         if let Writer::Instruction(..) = past.memory_writer(step, header)? {
-            return Ok(vec![follow(past, step, header, false)?]);
+            return Ok(vec![follow(past, step, header, Hint::NONE)?]);
         }
     }
     Ok(Vec::new())

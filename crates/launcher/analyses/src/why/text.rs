@@ -1,6 +1,8 @@
 //! The answer of `relive why` as lines of text, without control characters.
 
-use super::{Action, Cause, Chain, End, Explanation, Failure, Finding, Link, Site};
+mod chain;
+
+use super::{Action, Cause, End, Explanation, Failure, Finding, Site};
 use relive_debuginfo::frames;
 use relive_languages::Language;
 use relive_languages::exceptions::Exception;
@@ -97,12 +99,17 @@ impl Cause {
             if detail == Detail::Full {
                 lines.push(String::new());
             }
-            describe(chain, detail, COMPACT_LINKS / chains.len(), lines);
+            chain::describe(self, chain, detail, COMPACT_LINKS / chains.len(), lines);
         }
         if detail == Detail::Full {
             lines.push(String::new());
             lines.extend(notes.iter().map(|note| format!("Note: {note}")));
         }
+        self.suggest_commands(explanation, detail, lines);
+    }
+
+    fn suggest_commands(&self, explanation: &Explanation, detail: Detail, lines: &mut Vec<String>) {
+        let Explanation { failure, site, chains, .. } = explanation;
         let is_asked = chains.iter().flat_map(|chain| &chain.links).any(|link| link.action == Action::Held);
         let is_open = !is_asked && chains.iter().all(|chain| chain.end == End::Computed);
         let has_variables = !matches!(explanation.language, Some(Language::Python | Language::Java));
@@ -126,6 +133,16 @@ impl Cause {
                 _ => "`starti` and ",
             };
             lines.push(format!("To stop at a [position]: {command}, then {start}`goto {}`", site.position));
+            for fork in chains.iter().flat_map(|chain| &chain.links).filter(|link| link.action == Action::Forked) {
+                let line = format!(
+                    "For those of process {}: {}",
+                    fork.site.process,
+                    self.command_at(&fork.site, &["replay", "--gdb"])
+                );
+                if !lines.contains(&line) {
+                    lines.push(line);
+                }
+            }
         }
     }
 }
@@ -184,97 +201,4 @@ fn sentence(site: &Site, what: &str) -> String {
 fn source(site: &Site) -> Option<String> {
     let text: String = site.source.as_ref()?.replace('\t', " ").chars().take(SOURCE_CHARACTERS_MAX).collect();
     Some(format!("    {:>4} | {text}", site.place.line?))
-}
-
-fn counted(count: u64, thing: &str) -> String {
-    format!("{count} {thing}{}", if count == 1 { "" } else { "s" })
-}
-
-fn link_text(link: &Link) -> String {
-    let size = counted(link.size, "byte");
-    let value = link.value.as_ref().unwrap_or(&size);
-    let place = link.variable.clone().or(link.address.map(|address| format!("{address:#x}"))).unwrap_or_default();
-    let function = link.mpi_function.unwrap_or_default();
-    let what = match link.action {
-        Action::Held if link.value.is_none() => {
-            return format!("{place} has {size}, of which these were written last:");
-        }
-        Action::Held => return format!("{place} held {value}"),
-        Action::Read => format!("read {value} from {place}"),
-        Action::Stored if link.is_part => format!("stored {value} in {size} of {place}"),
-        Action::Stored => format!("stored {value} in {place}"),
-        Action::Set if link.value.is_none() => "took a constant".to_owned(),
-        Action::Set => format!("took the constant {value}"),
-        Action::Tested => "had taken that path after a test".to_owned(),
-        Action::Computed if link.value.is_none() => "computed the value".to_owned(),
-        Action::Computed => format!("computed {value}"),
-        Action::Returned => format!("got the result {value}"),
-        Action::Received if link.mpi_function.is_some() => format!("got {value} in {place} from MPI_{function}"),
-        Action::Sent => format!("passed {value} from {place} to MPI_{function}"),
-        Action::Contributed => format!("contributed {value} from {place}"),
-        Action::Received => format!("made a call that stored {value} in {place}"),
-        Action::Allocated => format!("allocated the block {place} of {size}"),
-        Action::Freed => format!("freed the block {place}"),
-    };
-    sentence(&link.site, &what)
-}
-
-fn is_same_line(one: &Site, other: &Site) -> bool {
-    one.rank == other.rank
-        && one.logical_thread == other.logical_thread
-        && frames::short_location(&one.place) == frames::short_location(&other.place)
-}
-
-/// The links that say something. Of those on a thread's own stack, only assignments to the user's variables remain.
-fn shown(chain: &Chain, detail: Detail) -> Vec<&Link> {
-    let mut shown: Vec<&Link> = Vec::new();
-    for (index, link) in chain.links.iter().enumerate() {
-        let is_last = index + 1 == chain.links.len() && chain.end != End::Limit;
-        let is_users = link.variable.is_some() && link.site.stack.first() == Some(&link.site.place);
-        let repeats_line = shown.last().is_some_and(|later| is_same_line(&later.site, &link.site));
-        let is_shown = match link.action {
-            Action::Set | Action::Computed | Action::Tested => !repeats_line,
-            Action::Stored if link.is_local => (is_last || detail == Detail::Full && is_users) && !repeats_line,
-            _ => !link.is_local,
-        };
-        if is_shown {
-            shown.push(link);
-        }
-    }
-    shown
-}
-
-fn describe(chain: &Chain, detail: Detail, compact_links: usize, lines: &mut Vec<String>) {
-    let mut links = shown(chain, detail);
-    let mut left_out = 0;
-    while detail == Detail::Compact && links.len() > compact_links {
-        let is_of_heap =
-            |link: &Link| chain.end == End::Freed && matches!(link.action, Action::Freed | Action::Allocated);
-        links.remove(links.iter().rposition(|link| !is_of_heap(link)).unwrap_or(0));
-        left_out += 1;
-    }
-    for (index, link) in links.iter().enumerate() {
-        lines.push(format!("  {}", link_text(link)));
-        let continues = links.get(index + 1).is_some_and(|earlier| is_same_line(&earlier.site, &link.site));
-        if detail == Detail::Full && link.action != Action::Held && !continues {
-            lines.extend(source(&link.site));
-        }
-    }
-    if left_out > 0 && chain.end != End::Freed {
-        return lines.push(format!("  ... and {}.", counted(left_out, "earlier link")));
-    }
-    let end = match chain.end {
-        End::Constant => "The value is a constant there.",
-        End::Computed => "The value was computed there from several inputs.",
-        End::Outside => "The value came from the kernel, or from a function that relive intercepts.",
-        End::Initial => "Nothing had written that memory since the process started.",
-        End::Dropped => "That memory was last written before the first snapshot; record with a longer --keep-last.",
-        End::Unwritten => "Nothing had written that memory since it was allocated.",
-        End::Allocation => "The value is an address in that block, or was computed from it.",
-        End::Freed => "The block was used after it had been freed.",
-        End::Reduction => "The reduction has combined these contributions.",
-        End::Message => "The value came from that MPI call.",
-        End::Limit => "The value has an earlier history, which was not followed.",
-    };
-    lines.push(format!("  {end}"));
 }

@@ -3,6 +3,7 @@
 //! The image always has Intel's offsets, because many debuggers know no others.
 
 use crate::memory::Memory;
+use iced_x86::Register;
 use std::arch::x86_64::__cpuid_count;
 use std::ops::Range;
 
@@ -49,4 +50,20 @@ pub(super) fn image(memory: &Memory, address: u64) -> Option<Vec<u8>> {
         }
     }
     Some(image)
+}
+
+/// The bytes of a whole vector or mask register in the image at `address`, as far as this machine has them.
+pub(crate) fn register(memory: &Memory, address: u64, register: Register) -> Option<Vec<u8>> {
+    let image = image(memory, address)?;
+    let number = register.number();
+    let part = |component: usize, index: usize, bytes: usize| {
+        let start = COMPONENTS[component].1.start + index * bytes;
+        image.get(start..start + bytes).unwrap_or_default()
+    };
+    match number {
+        _ if register.is_k() => Some(part(3, number, 8).to_vec()),
+        _ if !register.is_zmm() => None,
+        ..16 => Some([part(1, number, 16), part(2, number, 16), part(4, number, 32)].concat()),
+        _ => Some(part(5, number - 16, 64).to_vec()),
+    }
 }
