@@ -102,6 +102,34 @@ fn with_fortran() {
 }
 
 #[test(full)]
+fn an_array_of_fortran_has_its_bounds_at_the_call_and_a_loop_no_further_round() {
+    needs::program("gfortran").require();
+    let site = Site::new();
+    let show = "subroutine show(n, k)\ninteger :: n, k(n)\nm = 0\ndo i = 1, n\nm = m + k(i)\nend do\nprint *, m\nend";
+    site.write("p.f90", &format!("{show}\ncall show(2, [4, 5, 6])\nend\n"));
+    site.run("gfortran -g p.f90 && relive record -q -o T ./a.out").expect_code(0);
+    assert_eq!(
+        events(&site, "T --calls show --at p.f90:5,i"),
+        ["call show(n = 2, k = [4, 5])", "i = 1", "i = 2", "return from show"]
+    );
+}
+
+#[test(full)]
+fn a_class_may_be_described_in_another_unit() {
+    let site = Site::new();
+    let class = "namespace n { struct Box { virtual ~Box(); int size = 7; }; }";
+    site.write("box.cpp", &format!("{class} n::Box::~Box() {{}}"));
+    site.write("p.cpp", &format!("{class} thread_local int own; int main() {{ n::Box box; own = 3;\nreturn 0; }}"));
+    site.run("g++ -g p.cpp box.cpp && relive record -q -o T ./a.out").expect_code(0);
+    let row = objects(&site, "T --at p.cpp:2,box.size,own").remove(0);
+    assert_eq!(row["values"], serde_json::json!({ "box.size": 7, "own": 3 }));
+    for (name, store) in [("box.size", "stored 7"), ("own", "stored 3")] {
+        let chain = site.run(&format!("relive why T --at {} --value {name}", position(&row))).text();
+        assert!(chain.contains(store), "{chain}");
+    }
+}
+
+#[test(full)]
 fn a_stripped_go_program_has_lines_and_calls_without_values() {
     needs::program("go").require();
     let (site, output) = recorded(&format!("{GO_BUILD} -ldflags='-s -w'"), "values.go", "./guest 17");

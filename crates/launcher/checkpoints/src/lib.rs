@@ -24,6 +24,7 @@ mod error;
 pub mod halt;
 pub mod inspector;
 pub mod link_map;
+pub mod machine;
 pub mod memory;
 pub mod note;
 pub mod operands;

@@ -5,6 +5,7 @@
 
 mod atomics;
 mod debug_info;
+mod definitions;
 mod dwarf;
 pub(crate) mod elf;
 mod flags;

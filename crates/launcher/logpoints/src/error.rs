@@ -72,7 +72,7 @@ impl Near {
         for candidate in known {
             let lower = candidate.to_lowercase();
             let edits = strsim::osa_distance(&lower, &name);
-            if edits <= name.len().div_ceil(3) || name.len() > 3 && lower.contains(&name) {
+            if edits <= (name.len() + 1) / 3 || name.len() > 3 && lower.contains(&name) {
                 near.push((edits, candidate));
             }
         }

@@ -8,7 +8,6 @@
 mod error;
 mod interpreted;
 mod list;
-mod machine;
 mod points;
 mod printed;
 mod program;

@@ -29,14 +29,14 @@ pub(crate) struct Function {
 #[derive(Clone)]
 pub(crate) enum Action {
     Call(Rc<Function>),
-    Line { place: Frame, values: Expressions },
+    Line { place: Frame, values: Expressions, repeats_at: Option<u64> },
     Return(Rc<Function>),
 }
 
 /// What happens at one breakpoint.
 #[derive(Clone)]
 pub(crate) struct Point {
-    /// See [`crate::machine::Halted::frame_rule`].
+    /// See [`relive_checkpoints::machine::Halted::frame_rule`].
     pub(crate) frame_rule: Option<(u16, i64)>,
     /// In the order of their views.
     pub(crate) actions: Vec<(u64, Action)>,
@@ -50,6 +50,8 @@ pub(crate) struct Points {
     /// The indices of the lines and of the functions that some module has had.
     found_lines: BTreeSet<usize>,
     found_calls: BTreeSet<usize>,
+    /// Some line is in optimised code.
+    pub(crate) has_optimised_line: bool,
     /// The functions of which some calls are inlined.
     pub(crate) inlined: BTreeSet<String>,
 }
@@ -116,8 +118,10 @@ impl Points {
             if !file.sites.is_empty() && self.found_lines.insert(index) {
                 check_values(&program.symbols, line, &file)?;
             }
+            self.has_optimised_line |= file.is_optimised;
             for mut site in file.sites {
-                let action = Action::Line { values: expressions(&mut site), place: site.place };
+                let action =
+                    Action::Line { values: expressions(&mut site), place: site.place, repeats_at: site.repeats_at };
                 self.add(program, site.address, site.view, action);
             }
         }

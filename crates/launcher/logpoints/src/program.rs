@@ -1,15 +1,15 @@
 //! The code of the process, and the names of its threads and frames.
 
 use crate::error::Near;
-use crate::machine::{R14, RSP};
 use crate::row::{Event, Row};
 use crate::{LogError, Query};
 use relive_analyses::logical::{self, Reader};
 use relive_checkpoints::auxv::Auxv;
 use relive_checkpoints::inspector::Inspector;
+use relive_checkpoints::machine::{R14, RSP};
 use relive_checkpoints::memory::Memory;
 use relive_checkpoints::threads::{PRESERVED, RIP, Thread};
-use relive_checkpoints::{EngineError, link_map, thread_local};
+use relive_checkpoints::{EngineError, thread_local};
 use relive_debuginfo::frames;
 use relive_debuginfo::locate::{Unwinder, whole_modules};
 use relive_debuginfo::names::{DEBUG_ROOT, DebugCache, Frame, Symbols};
@@ -17,8 +17,7 @@ use relive_debuginfo::stacks::{RawModule, RawStack, StackSnapshot};
 use relive_languages::Language;
 use relive_session::replay::Replayer;
 use relive_trace::control::debugger::Moment;
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The most words of a stack that are unwound. The caller of a library function is mostly in the nearest ones.
@@ -40,13 +39,20 @@ pub(crate) struct Program<'a> {
     reader: Option<Reader<'a>>,
     lacks_reader: bool,
     auxv: Auxv,
-    /// The number that each module has for thread-local storage, by its load bias.
-    module_numbers: RefCell<BTreeMap<u64, Option<u64>>>,
+    pub(crate) thread_locals: thread_local::Modules,
 }
 
 pub(crate) fn snapshot(memory: &Memory, thread: &Thread, words: usize) -> StackSnapshot {
     let registers = PRESERVED.map(|index| thread.context[index]);
     StackSnapshot { registers, words: memory.words_up_to(thread.context[RSP], words) }
+}
+
+/// Shortens gfortran's `__module_MOD_name` to the name in the source.
+fn without_fortran_module(frame: &mut Frame) {
+    if let Some((_, name)) = frame.function.as_deref().and_then(|symbol| symbol.strip_prefix("__")?.split_once("_MOD_"))
+    {
+        frame.function = Some(name.to_owned());
+    }
 }
 
 /// Whether `frame` is a line of the user or of a dependency.
@@ -77,7 +83,7 @@ impl<'a> Program<'a> {
             reader: None,
             lacks_reader: false,
             auxv: Auxv::default(),
-            module_numbers: RefCell::default(),
+            thread_locals: thread_local::Modules::default(),
         }
     }
 
@@ -116,7 +122,7 @@ impl<'a> Program<'a> {
         self.unwinder = Unwinder::new(code);
         self.reader = None;
         self.lacks_reader = false;
-        self.module_numbers.take();
+        self.thread_locals = thread_local::Modules::new(self.auxv.clone());
         Ok(())
     }
 
@@ -130,13 +136,6 @@ impl<'a> Program<'a> {
 
     pub(crate) fn is_python(&self) -> bool {
         self.language == Some(Language::Python)
-    }
-
-    pub(crate) fn module_number(&self, memory: &Memory, bias: u64) -> Option<u64> {
-        *self.module_numbers.borrow_mut().entry(bias).or_insert_with(|| {
-            let entry = link_map::entries(memory, &self.auxv).into_iter().find(|entry| entry.bias == bias)?;
-            thread_local::module_number(memory, entry.address)
-        })
     }
 
     /// The reader of the language's runtime. Without one, the native threads and frames remain.
@@ -196,7 +195,7 @@ impl<'a> Program<'a> {
         inspector: &mut Inspector<'_>,
         thread: &Thread,
         at: Moment,
-        place: Frame,
+        mut place: Frame,
         event: Event,
     ) -> Result<Row, EngineError> {
         let name = self.replayer.recording().name(thread.index);
@@ -204,6 +203,7 @@ impl<'a> Program<'a> {
         let mut stack = if self.query.stack { self.stack(inspector, thread)? } else { Vec::new() };
         // The interpreter's own functions would bury those of Python.
         stack.retain(|frame| !(self.is_python() && frame.is_standard && frame.module.is_some()));
+        stack.iter_mut().chain([&mut place]).for_each(without_fortran_module);
         Ok(Row { at, thread: name, logical_thread, place, stack, event })
     }
 }

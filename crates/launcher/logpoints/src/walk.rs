@@ -3,7 +3,6 @@
 mod breakpoints;
 
 use crate::list::List;
-use crate::machine::Halted;
 use crate::points::Points;
 use crate::printed::{self, Matcher};
 use crate::program::{Program, is_source};
@@ -12,6 +11,7 @@ use crate::watches::Watched;
 use crate::{LogError, go_to_position};
 use breakpoints::Open;
 use relive_checkpoints::inspector::Inspector;
+use relive_checkpoints::machine::Halted;
 use relive_checkpoints::pass::Traps;
 use relive_checkpoints::threads::Thread;
 use relive_trace::control::debugger::{Moment, Reason, Stop};
@@ -75,6 +75,11 @@ impl<'w, 'p, 'l> Walk<'w, 'p, 'l> {
             let note = "the program was killed while it ran, and the trace does not show where; so the list may end too early or too late";
             self.list.note(note.to_owned());
         }
+        if self.points.has_optimised_line {
+            self.list.note(
+                "the optimiser may have moved or merged a line, which then has too few or too many rows".to_owned(),
+            );
+        }
         for name in &self.points.inlined {
             self.list.note(format!(
                 "the inlined calls of {name} have no return, and the compiler may have merged or removed some"
@@ -129,7 +134,8 @@ impl<'w, 'p, 'l> Walk<'w, 'p, 'l> {
         stop: Stop,
         index: usize,
     ) -> Result<(), LogError> {
-        let machine = Halted { program: self.program, memory: inspector.memory()?, thread, frame_rule: None };
+        let machine =
+            Halted { modules: &self.program.thread_locals, memory: inspector.memory()?, thread, frame_rule: None };
         let live = self.watched.iter_mut().filter(|watched| watched.contents.is_some()).enumerate();
         let changes = live.flat_map(|(own, watched)| watched.changes(&machine, own == index)).collect();
         let own =

@@ -1,15 +1,15 @@
 //! `--writes`: finds the memory that a name stands for, and the time in which that memory is the same object.
 
 use crate::error::Near;
-use crate::machine::{Halted, RSP};
 use crate::program::Program;
 use crate::{LogError, go_to_end};
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::{Inspector, Sought};
+use relive_checkpoints::machine::{Halted, RSP};
 use relive_checkpoints::memory::Memory;
 use relive_checkpoints::threads::Thread;
 use relive_debuginfo::names::lookup::{Found, Located, LookupError, Storage};
-use relive_debuginfo::names::values::{Change, Expression, Machine, Path};
+use relive_debuginfo::names::values::{Change, Expression, Path};
 use relive_debuginfo::stacks::RawStack;
 use relive_trace::control::debugger::history::HEAP_FUNCTIONS;
 use relive_trace::control::debugger::{Moment, WATCHES_MAX, Watch};
@@ -88,13 +88,9 @@ struct End {
 
 impl End {
     fn locate(&self, program: &Program<'_>, memory: &Memory, path: &Path) -> Result<Watched, LogError> {
-        let machine = Halted { program, memory, thread: &self.thread, frame_rule: None };
-        let read = |storage| match storage {
-            Storage::Memory(address) => memory.words(address).map(|[word]| word),
-            Storage::Register(number) => machine.register(number).map(|value| value as u64),
-        };
+        let machine = Halted { modules: &program.thread_locals, memory, thread: &self.thread, frame_rule: None };
         let value = path.text.clone();
-        let watched = match program.symbols.locate(path, &self.stack, self.thread.context[RSP], &read) {
+        let watched = match program.symbols.locate(path, &self.stack, &machine) {
             Ok(located) => Watched::new(&path.text, located)?,
             Err(LookupError::Unknown) => {
                 let place = if program.query.to.is_some() {

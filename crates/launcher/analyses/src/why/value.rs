@@ -4,14 +4,16 @@ use super::WhyError;
 use super::follow::{RawLink, follow};
 use super::naming::Namer;
 use super::number::{Hint, float_type};
-use super::past::{Past, word};
+use super::past::Past;
 use super::report::{Action, Chain};
 use iced_x86::Register::{self, R8, R9, R10, R11, R12, R13, R14, R15, RAX, RBP, RBX, RCX, RDI, RDX, RSI, RSP};
 use relive_checkpoints::inspector::Step;
+use relive_checkpoints::machine::Halted;
 use relive_checkpoints::operands::Slot;
+use relive_checkpoints::thread_local;
 use relive_debuginfo::names::lookup::{Found, LookupError, Storage};
+use relive_debuginfo::names::values::Path;
 use relive_debuginfo::names::{Scalar, ScalarKind, Symbols};
-use std::cell::RefCell;
 
 /// The largest variable that is watched. The process hashes it after each system call.
 pub(super) const BYTES_MAX: u64 = 1 << 16;
@@ -84,12 +86,10 @@ pub(super) fn chain(past: &mut Past<'_>, namer: &Namer<'_>, step: &Step, text: &
     let found = if text.starts_with(|letter: char| letter.is_ascii_digit()) {
         at_address(namer.symbols(), text).ok_or_else(|| WhyError::BadAddress(text.to_owned()))?
     } else {
-        let inspector = RefCell::new(&mut past.inspector);
-        let read = |storage| match storage {
-            Storage::Memory(address) => word(&inspector.borrow_mut().read(address, 8).ok()?),
-            Storage::Register(number) => step.value(Slot::of(register(number)?)),
-        };
-        namer.symbols().find_variable(text, &stack, step.get(RSP), &read).map_err(unknown)?
+        let modules = &thread_local::Modules::new(past.inspector.auxv()?);
+        let thread = &past.inspector.running_thread()?;
+        let machine = Halted { modules, memory: past.inspector.memory()?, thread, frame_rule: None };
+        Path::parse(text).and_then(|path| namer.symbols().locate(&path, &stack, &machine)).map_err(unknown)?.found
     };
     let Found { storage, size, scalar } = found;
     if !(1..=BYTES_MAX).contains(&size) {

@@ -3,6 +3,7 @@
 //!
 //! addr2line provides lines and inlined frames, but does not expose the entries.
 
+use super::definitions::Definitions;
 use super::elf;
 use gimli::{
     AttributeValue, DebugInfoOffset, DwAt, DwTag, Dwarf, DwarfSections, EndianSlice, Expression, LittleEndian,
@@ -21,6 +22,7 @@ pub(super) struct Debug {
     sections: DwarfSections<Section>,
     supplement: Option<DwarfSections<Section>>,
     spans: OnceCell<Vec<Span>>,
+    definitions: OnceCell<Definitions>,
     pub(super) globals: OnceCell<Vec<super::variables::Global>>,
     pub(super) thread_locals: OnceCell<Vec<super::variables::Global>>,
 }
@@ -48,7 +50,14 @@ impl Debug {
     pub(super) fn open(path: &Path, supplement: Option<&Path>) -> Option<Self> {
         let supplement = supplement.and_then(sections);
         let (globals, thread_locals) = (OnceCell::new(), OnceCell::new());
-        Some(Self { sections: sections(path)?, supplement, spans: OnceCell::new(), globals, thread_locals })
+        Some(Self {
+            sections: sections(path)?,
+            supplement,
+            spans: OnceCell::new(),
+            definitions: OnceCell::new(),
+            globals,
+            thread_locals,
+        })
     }
 
     /// A view of the entries.
@@ -57,7 +66,7 @@ impl Debug {
             Some(supplement) => self.sections.borrow_with_sup(supplement, Section::slice),
             None => self.sections.borrow(Section::slice),
         };
-        Entries { dwarf, units: RefCell::default(), starts: Default::default() }
+        Entries { dwarf, units: RefCell::default(), starts: Default::default(), definitions: &self.definitions }
     }
 
     /// The section that has the location lists of a unit.
@@ -97,6 +106,7 @@ pub(super) struct Entries<'a> {
     units: RefCell<Units<'a>>,
     /// The offsets of the units in the main and the supplementary file.
     starts: [OnceCell<Vec<usize>>; 2],
+    pub(super) definitions: &'a OnceCell<Definitions>,
 }
 
 /// A debugging information entry (DIE).

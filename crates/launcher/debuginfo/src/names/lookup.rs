@@ -11,6 +11,9 @@ use crate::stacks::RawStack;
 use gimli::Operation;
 use std::collections::BTreeSet;
 
+/// The most location views of one instruction that are tried.
+const VIEWS_MAX: u64 = 16;
+
 /// Where a variable is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Storage {
@@ -70,13 +73,10 @@ pub struct Located {
     pub expression: Expression,
 }
 
-/// Reads the pointer in a [`Storage`].
-type ReadPointer<'a> = &'a dyn Fn(Storage) -> Option<u64>;
-
 /// One frame of a stack. Only the innermost one has all its registers.
 #[derive(Clone, Copy)]
 struct StackFrame<'a> {
-    read: ReadPointer<'a>,
+    innermost: &'a dyn Machine,
     is_innermost: bool,
     stack_pointer: u64,
     frame_pointer: Option<u64>,
@@ -88,23 +88,22 @@ impl Machine for StackFrame<'_> {
         let value = match number {
             RSP => self.stack_pointer,
             RBP if let Some(value) = self.frame_pointer => value,
-            _ if self.is_innermost => (self.read)(Storage::Register(number))?,
+            _ if self.is_innermost => return self.innermost.register(number),
             _ => return None,
         };
         Some(value.into())
     }
 
     fn read(&self, address: u64, into: &mut [u8]) -> usize {
-        let byte = |at: u64| Some((self.read)(Storage::Memory(at & !7))?.to_le_bytes()[at as usize % 8]);
-        (address..=u64::MAX).zip(into).map_while(|(at, place)| byte(at).map(|byte| *place = byte)).count()
+        self.innermost.read(address, into)
     }
 
     fn frame_address(&self) -> Option<u64> {
         self.frame_address
     }
 
-    fn thread_local_block(&self, _: u64) -> Option<u64> {
-        None
+    fn thread_local_block(&self, bias: u64) -> Option<u64> {
+        self.innermost.thread_local_block(bias)
     }
 }
 
@@ -141,34 +140,14 @@ pub(super) fn is_called(qualified: &str, name: &str) -> bool {
 }
 
 impl Symbols {
-    /// Finds what `text` names in the frames of `stack`, or among the globals. `stack_pointer` is that of the innermost
-    /// frame.
+    /// Finds what `path` names in the frames of `stack`, or among the globals. `innermost` has the thread's registers.
     ///
     /// # Errors
     /// [`LookupError`] says why there is no such value.
-    pub fn find_variable(
-        &self,
-        text: &str,
-        stack: &RawStack,
-        stack_pointer: u64,
-        read: ReadPointer<'_>,
-    ) -> Result<Found, LookupError> {
-        Ok(self.locate(&Path::parse(text)?, stack, stack_pointer, read)?.found)
-    }
-
-    /// Like [`Self::find_variable`], with the whole type of the value.
-    ///
-    /// # Errors
-    /// [`LookupError`] says why there is no such value.
-    pub fn locate(
-        &self,
-        path: &Path,
-        stack: &RawStack,
-        stack_pointer: u64,
-        read: ReadPointer<'_>,
-    ) -> Result<Located, LookupError> {
+    pub fn locate(&self, path: &Path, stack: &RawStack, innermost: &dyn Machine) -> Result<Located, LookupError> {
+        let stack_pointer = innermost.register(RSP).unwrap_or(0) as u64;
         let innermost =
-            StackFrame { read, is_innermost: true, stack_pointer, frame_pointer: None, frame_address: None };
+            StackFrame { innermost, is_innermost: true, stack_pointer, frame_pointer: None, frame_address: None };
         let in_frames =
             |is_local| (0..stack.slots.len()).find_map(|it| self.locate_in(path, stack, it, innermost, is_local));
         // A global of the frame's own unit is preferred, and its subscripts may be locals.
@@ -186,7 +165,11 @@ impl Symbols {
     /// The names of the program's globals, without their scopes.
     pub fn global_names(&self) -> BTreeSet<String> {
         let symbols = self.own_modules().filter_map(|module| self.image(module)).flat_map(super::elf::Image::objects);
-        symbols.filter_map(|symbol| Some(demangle(&symbol.name).rsplit([':', '.']).next()?.to_owned())).collect()
+        symbols
+            .filter_map(|symbol| {
+                Some(demangle(&symbol.name).rsplit([':', '.']).find(|it| it.parse::<u64>().is_err())?.to_owned())
+            })
+            .collect()
     }
 
     fn of_globals(&self, path: &Path) -> Result<Expression, LookupError> {
@@ -222,9 +205,19 @@ impl Symbols {
         };
         let scopes = &scopes_of(entries, &function);
         let context = Context { debug, entries, bias, function: Some(function), pc, view: None };
-        let viewpoint = Viewpoint { context, scopes, owner: None, next_line: u64::MAX };
-        let expression = if is_local { viewpoint.compile_local(self, path)? } else { viewpoint.compile(self, path) };
-        Some(match located(expression, &frame) {
+        let at_view = |view| {
+            let viewpoint =
+                Viewpoint { context: Context { view, ..context.clone() }, scopes, owner: None, next_line: u64::MAX };
+            Some(located(
+                if is_local { viewpoint.compile_local(self, path)? } else { viewpoint.compile(self, path) },
+                &frame,
+            ))
+        };
+        Some(match at_view(None)? {
+            // A statement without code may have been the variable's last one.
+            Err(LookupError::OptimisedOut) if index == 0 && is_local => {
+                (0..VIEWS_MAX).rev().find_map(|view| at_view(Some(view))?.ok()).ok_or(LookupError::OptimisedOut)
+            }
             Ok(Located { found: Found { storage: Storage::Register(_), .. }, .. }) if index > 0 => {
                 Err(LookupError::OptimisedOut)
             }

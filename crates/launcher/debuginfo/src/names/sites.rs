@@ -22,6 +22,8 @@ pub struct Site {
     pub address: u64,
     /// Orders the sites of one instruction.
     pub view: u64,
+    /// Another site, which the same execution of the line passes next.
+    pub repeats_at: Option<u64>,
     /// Its function and line.
     pub place: Frame,
     /// The name of each value, and how to read it.

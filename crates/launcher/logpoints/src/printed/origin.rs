@@ -2,12 +2,12 @@
 
 use super::matcher::Match;
 use super::running;
-use crate::machine::{R14, RDI, RSI, RSP};
 use crate::program::{Program, STACK_WORDS, is_source, snapshot, users_index};
 use crate::row::Stage;
 use iced_x86::{Decoder, DecoderOptions, Instruction};
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::{Inspector, Sought, Step};
+use relive_checkpoints::machine::{R14, RDI, RSI, RSP};
 use relive_debuginfo::frames;
 use relive_debuginfo::names::Frame;
 use relive_trace::control::debugger::Moment;

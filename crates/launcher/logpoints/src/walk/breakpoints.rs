@@ -2,11 +2,11 @@
 
 use super::Walk;
 use crate::LogError;
-use crate::machine::{Halted, RSP};
 use crate::points::{Action, Expressions, Function};
 use crate::program::is_source;
 use crate::row::{Event, Values};
 use relive_checkpoints::inspector::Inspector;
+use relive_checkpoints::machine::{Halted, RSP};
 use relive_checkpoints::threads::{Context, RIP, Thread};
 use relive_debuginfo::names::Frame;
 use relive_debuginfo::names::values::Machine;
@@ -32,6 +32,15 @@ pub(super) struct Open {
     last_hits: BTreeMap<u32, Context>,
     /// By stack pointer: the breakpoint to which a signal handler will return.
     interrupted: BTreeMap<u64, u64>,
+    repeats: BTreeSet<Repeat>,
+}
+
+/// A breakpoint that a line is about to pass, although it has had its row.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Repeat {
+    frame: Option<u64>,
+    address: u64,
+    line: Option<u32>,
 }
 
 impl Open {
@@ -78,10 +87,21 @@ impl Walk<'_, '_, '_> {
         self.after_tail_calls(inspector, thread, at)?;
         let Some(point) = self.points.by_address.get(&address).cloned() else { return Ok(()) };
         for (_, action) in &point.actions {
-            let machine =
-                Halted { program: self.program, memory: inspector.memory()?, thread, frame_rule: point.frame_rule };
+            let machine = Halted {
+                modules: &self.program.thread_locals,
+                memory: inspector.memory()?,
+                thread,
+                frame_rule: point.frame_rule,
+            };
             let (place, event) = match action {
-                Action::Line { place, values } => (place.clone(), Event::Line(shown(values, &machine))),
+                Action::Line { place, values, repeats_at } => {
+                    let repeat = |address| Repeat { frame: machine.frame_address(), address, line: place.line };
+                    self.open.repeats.extend(repeats_at.map(repeat));
+                    if self.open.repeats.remove(&repeat(address)) {
+                        continue;
+                    }
+                    (place.clone(), Event::Line(shown(values, &machine)))
+                }
                 Action::Call(function) => {
                     let Function { name, place, arguments, .. } = &**function;
                     let event = Event::Call {
@@ -150,7 +170,7 @@ impl Walk<'_, '_, '_> {
         for function in ended.iter().flat_map(|calls| calls.functions.iter().rev()) {
             let event = returned(
                 function,
-                &Halted { program: self.program, memory: inspector.memory()?, thread, frame_rule: None },
+                &Halted { modules: &self.program.thread_locals, memory: inspector.memory()?, thread, frame_rule: None },
             );
             let place = self.place_before(inspector, thread)?;
             self.list.push(self.program.row(inspector, thread, at, place, event)?)?;

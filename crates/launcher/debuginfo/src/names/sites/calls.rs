@@ -97,7 +97,9 @@ fn entry_site(function: &Function<'_, '_>, owner: usize, address: u64, view: u64
     let names = parameters.into_iter().filter_map(|parameter| viewpoint.name_of(parameter));
     Site {
         address: address.wrapping_add(*bias),
-        view,
+        // Without views, a call comes before those that are inlined into it.
+        view: if function.copies == Copies::ByStatement { view } else { owner as u64 },
+        repeats_at: None,
         place: function.place(owner, address, function.declared(owner)),
         values: names.map(|name| (name.clone(), viewpoint.compile(symbols, &Path::of_variable(&name)))).collect(),
     }
@@ -123,7 +125,11 @@ impl Callee {
         let values = arguments.map(|(name, register)| (name.to_owned(), Ok(Expression::register(register.0)))).into();
         let place = Frame { function: Some(name.to_owned()), ..Frame::default() };
         let results = vec![("rax".to_owned(), Expression::register(X86_64::RAX.0))];
-        Self { results, may_jump_out: true, ..Self::inlined(Site { address, view: 0, place, values }) }
+        Self {
+            results,
+            may_jump_out: true,
+            ..Self::inlined(Site { address, view: 0, repeats_at: None, place, values })
+        }
     }
 }
 

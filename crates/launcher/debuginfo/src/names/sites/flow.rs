@@ -32,6 +32,12 @@ pub(super) enum Role {
     Earlier,
 }
 
+impl Role {
+    fn may_begin(self) -> bool {
+        matches!(self, Self::Own(_) | Self::Inlined)
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mark {
     pub(super) address: u64,
@@ -44,6 +50,14 @@ pub(super) struct Start {
     pub(super) mark: Mark,
     /// The line may have run just before, as for the condition of a `for` loop.
     pub(super) is_in_loop: bool,
+    /// Another start, which the same execution of the line is certain to pass.
+    pub(super) repeats_at: Option<u64>,
+}
+
+impl Start {
+    pub(super) fn at(mark: Mark) -> Self {
+        Self { mark, is_in_loop: false, repeats_at: None }
+    }
 }
 
 /// How the copies of a line in an unrolled loop are recognised.
@@ -78,11 +92,15 @@ fn marks_at(marks: &[Mark], address: u64) -> Range<usize> {
 impl Flow {
     /// Decodes the function that has these file addresses. The first is its entry.
     pub(super) fn read(file: &CodeFile, ranges: &[Range<u64>]) -> Self {
-        let entry = ranges.first().map_or(0, |range| range.start);
+        let part = |range: &Range<u64>| (range.start, file.bytes(range.start, (range.end - range.start) as usize).unwrap_or_default());
+        Self::of(ranges.iter().map(part).collect())
+    }
+
+    fn of(parts: Vec<(u64, Vec<u8>)>) -> Self {
+        let entry = parts.first().map_or(0, |(start, _)| *start);
         let mut flow = Self { entry, instructions: BTreeMap::new(), targets: BTreeMap::new(), orphans: Vec::new() };
-        for range in ranges {
-            let bytes = file.bytes(range.start, (range.end - range.start) as usize).unwrap_or_default();
-            for instruction in Decoder::with_ip(64, &bytes, range.start, DecoderOptions::NONE) {
+        for (start, bytes) in parts {
+            for instruction in Decoder::with_ip(64, &bytes, start, DecoderOptions::NONE) {
                 if is_jump(&instruction) {
                     let target = instruction.near_branch_target();
                     *flow.targets.entry(target).or_default() |= instruction.ip() < target;
@@ -151,6 +169,10 @@ impl Flow {
             || self.instructions.values().any(Instruction::is_jmp_near_indirect)
     }
 
+    pub(super) fn is_nop(&self, address: u64) -> bool {
+        self.instructions.get(&address).is_some_and(|instruction| instruction.mnemonic() == Mnemonic::Nop)
+    }
+
     /// Whether a jump of the function leads to `address`.
     pub(super) fn is_target(&self, address: u64) -> bool {
         self.targets.contains_key(&address)
@@ -158,7 +180,7 @@ impl Flow {
 
     /// The starts among `marks`, which are in the order of their addresses and views.
     pub(super) fn starts(&self, marks: &[Mark], copies: Copies) -> Vec<Start> {
-        let first_at = |address| marks_at(marks, address).find(|&index| marks[index].role != Role::Earlier);
+        let first_at = |address| marks_at(marks, address).find(|&index| marks[index].role.may_begin());
         let first_from = |roots: &[u64]| -> BTreeSet<usize> {
             self.reach(roots, &|address| first_at(address).is_some()).into_iter().filter_map(first_at).collect()
         };
@@ -167,14 +189,16 @@ impl Flow {
             kept = first_from(&self.orphans);
         }
         if kept.is_empty() {
-            kept.extend(marks.iter().position(|mark| mark.role != Role::Earlier));
+            kept.extend(marks.iter().position(|mark| mark.role.may_begin()));
         }
         if copies != Copies::None {
             self.add_copies(marks, copies, &mut kept);
         }
-        let mut starts: Vec<Start> =
-            kept.iter().map(|&index| Start { mark: marks[index], is_in_loop: false }).collect();
+        let mut starts: Vec<Start> = kept.iter().map(|&index| Start::at(marks[index])).collect();
         let roots: Vec<u64> = starts.iter().map(|start| start.mark.address).collect();
+        for start in &mut starts {
+            start.repeats_at = self.certain_path(start.mark, marks).into_iter().find(|address| roots.contains(address));
+        }
         for address in self.reach(&roots, &|_| false) {
             // Of a loop's step and its condition at one address, the condition has the values of the next round.
             let own = marks[marks_at(marks, address)].iter().rfind(|mark| matches!(mark.role, Role::Own(_)));
@@ -183,10 +207,22 @@ impl Flow {
                 && !is_start(address)
                 && self.reach(&self.successors(address), &is_start).contains(&address)
             {
-                starts.push(Start { mark, is_in_loop: true });
+                starts.push(Start { is_in_loop: true, ..Start::at(mark) });
             }
         }
         starts
+    }
+
+    /// The instructions that follow `from` until a branch, or until the line may begin again.
+    fn certain_path(&self, from: Mark, marks: &[Mark]) -> Vec<u64> {
+        let is_earlier = |address, view| {
+            marks[marks_at(marks, address)].iter().any(|it| it.role == Role::Earlier && it.view >= view)
+        };
+        if is_earlier(from.address, from.view) {
+            return Vec::new();
+        }
+        let is_end = |address| self.successors(address).len() != 1 || address != from.address && is_earlier(address, 0);
+        self.reach(&[from.address], &is_end).into_iter().skip(1).filter(|&address| !is_earlier(address, 0)).collect()
     }
 
     fn add_copies(&self, marks: &[Mark], copies: Copies, kept: &mut BTreeSet<usize>) {
@@ -217,5 +253,38 @@ impl Flow {
             }
             unread.extend(self.successors(address).into_iter().map(|next| (next, execution)));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Copies, Flow, Mark, Role};
+
+    /// The instructions have two bytes each. A jump's second byte is its distance.
+    const PLAIN: [u8; 2] = [0x31, 0xC0];
+    const CALL: [u8; 2] = [0xFF, 0xD0];
+    const RET: [u8; 2] = [0xF3, 0xC3];
+    const JE: u8 = 0x74;
+    const JMP: u8 = 0xEB;
+
+    fn starts(code: &[[u8; 2]], rows: &[u64]) -> Vec<(u64, Option<u64>)> {
+        let marks: Vec<Mark> = rows.iter().map(|&address| Mark { address, view: 0, role: Role::Own(1) }).collect();
+        let starts = Flow::of(vec![(0, code.concat())]).starts(&marks, Copies::None);
+        starts.iter().map(|start| (start.mark.address, start.repeats_at)).collect()
+    }
+
+    #[test]
+    fn a_copy_that_jumps_to_the_other_one_repeats_there() {
+        assert_eq!(starts(&[[JE, 4], PLAIN, RET, PLAIN, [JMP, 0xF8]], &[2, 6]), [(2, None), (6, Some(2))]);
+    }
+
+    #[test]
+    fn an_earlier_lines_panic_does_not_lead_into_the_middle_of_a_line() {
+        assert_eq!(starts(&[[JE, 4], PLAIN, [JMP, 2], CALL, PLAIN, RET], &[2, 8]), [(2, None)]);
+    }
+
+    #[test]
+    fn a_loop_starts_at_its_condition_but_not_at_its_step() {
+        assert_eq!(starts(&[[JMP, 2], PLAIN, PLAIN, [JE, 0xFA], RET], &[0, 2, 4]), [(0, None), (4, None)]);
     }
 }

@@ -154,8 +154,20 @@ impl<'s, 'a> Function<'s, 'a> {
         self.scopes[0].ranges[0].start
     }
 
+    pub(super) fn is_of_go(&self) -> bool {
+        self.scopes[0].entry.language() == Some(gimli::DW_LANG_Go)
+    }
+
+    pub(super) fn is_optimised(&self) -> bool {
+        self.scopes.iter().flat_map(|scope| &scope.variables).any(has_location_list)
+    }
+
     /// The first instruction at which the locations of the parameters hold.
     pub(super) fn body(&self) -> u64 {
+        // LLVM may move code of the body into the prologue.
+        if self.is_optimised() && !self.is_of_go() && self.parameters(0).all(has_location_list) {
+            return self.entry();
+        }
         let mut rows = self.rows.iter().filter(|row| row.address >= self.entry());
         let is_in_frame = |variable: &Entry<'a>| {
             let expression = variable.value(gimli::DW_AT_location).and_then(|value| value.exprloc_value());
@@ -166,11 +178,12 @@ impl<'s, 'a> Function<'s, 'a> {
             )
         };
         // gcc does not mark the end of a prologue. Without optimisation, it begins another row there.
-        let is_optimised = self.scopes.iter().flat_map(|scope| &scope.variables).any(has_location_list);
-        let needs_prologue = !is_optimised && self.parameters(0).any(is_in_frame);
+        let needs_prologue = !self.is_optimised() && self.parameters(0).any(is_in_frame);
+        // gfortran then sets the bounds of the arrays, still in the first line.
+        let header = if self.scopes[0].entry.is_of_fortran() { rows.clone().next().map(|row| row.line) } else { None };
         let marked = rows.clone().find(|row| row.ends_prologue);
         marked
-            .or_else(|| rows.find(|row| needs_prologue && row.address > self.entry()))
+            .or_else(|| rows.find(|row| needs_prologue && row.address > self.entry() && Some(row.line) != header))
             .map_or(self.entry(), |row| row.address)
     }
 

@@ -16,6 +16,8 @@ pub struct SourceFile {
     pub path: PathBuf,
     /// It was compiled by itself, unlike a header.
     pub is_unit: bool,
+    /// Some of `sites` are in optimised code, other than that of Go.
+    pub is_optimised: bool,
     /// The lines that have code.
     pub lines: BTreeSet<u64>,
     /// The sites of the wanted line.
@@ -84,7 +86,8 @@ fn add_unit(source: &Source<'_>, start: usize, wanted: Wanted<'_>, found: &mut B
         let own: Vec<&Row> = rows.iter().filter(|row| in_file(row.file) && row.line == wanted.line).collect();
         let mut addresses: Vec<u64> = own.iter().map(|row| row.address).collect();
         source.entries.each_code(start, |code| {
-            if code.entry.number(gimli::DW_AT_call_line) == Some(wanted.line) {
+            let attribute = if code.inlined { gimli::DW_AT_call_line } else { gimli::DW_AT_decl_line };
+if source.entries.inherited(code.entry, attribute).and_then(|(_, line)| line.udata_value()) == Some(wanted.line) {
                 addresses.extend(source.entries.ranges(code.entry).first().map(|range| range.start));
             }
         });
@@ -118,6 +121,13 @@ impl Line<'_> {
         for row in function.rows.iter().filter(|row| self.has(row)) {
             all.entry(function.owner_of(row, file)).or_default().push(mark(row, Role::Own(row.column)));
         }
+        // gfortran gives the `nop` after a loop the line of the loop's last statement.
+        let is_code = |mark: &Mark| !function.flow.is_nop(mark.address);
+        for marks in
+            all.values_mut().filter(|marks| function.scopes[0].entry.is_of_fortran() && marks.iter().any(is_code))
+        {
+            marks.retain(is_code);
+        }
         if function.copies != Copies::None {
             for (&owner, marks) in &mut all {
                 let first = function.declared(owner).map_or(0, |(_, line)| line);
@@ -126,8 +136,7 @@ impl Line<'_> {
                 marks.extend(function.rows.iter().filter(is_earlier).map(|row| mark(row, Role::Earlier)));
             }
         }
-        let marks_inlined_calls = function.copies == Copies::ByStatement && self.has_statement
-            || function.scopes[0].entry.language() == Some(gimli::DW_LANG_Go);
+        let marks_inlined_calls = function.copies == Copies::ByStatement && self.has_statement || function.is_of_go();
         if !marks_inlined_calls {
             // LLVM has no row for a line that only calls an inlined function.
             for callee in
@@ -146,20 +155,26 @@ impl Line<'_> {
         let Wanted { file: path, line, values } = self.wanted;
         let Source { symbols, bias, .. } = *function.source;
         let is_header =
-            function.rows.iter().find(|row| row.address == function.entry()).is_some_and(|row| self.has(row));
-        for (owner, mut marks) in self.marks(function) {
+            function.rows.iter().find(|row| row.address == function.entry()).is_some_and(|row| self.has(row)) || function.declared(0).is_some_and(|(of, own)| of == path && own == line);
+        let mut all = self.marks(function);
+        if is_header {
+            all.entry(0).or_default();
+        }
+        for (owner, mut marks) in all {
             marks.sort_by_key(|mark| (mark.address, mark.view));
             let starts = if owner == 0 && is_header {
-                vec![Start { mark: Mark { address: function.body(), view: 0, role: Role::Own(0) }, is_in_loop: false }]
+                vec![Start::at(Mark { address: function.body(), view: 0, role: Role::Own(0) })]
             } else {
                 function.flow.starts(&marks, function.copies)
             };
-            for Start { mark: Mark { address, view, .. }, is_in_loop } in starts {
+            for Start { mark: Mark { address, view, .. }, is_in_loop, repeats_at } in starts {
+                file.is_optimised |= function.is_optimised() && !function.is_of_go();
                 let viewpoint = function.viewpoint(owner, address, view, line + u64::from(is_in_loop));
                 file.variables.extend(viewpoint.names());
                 file.sites.push(Site {
                     address: address.wrapping_add(bias),
-                    view,
+                    view: if function.copies == Copies::ByStatement { view } else { owner as u64 },
+                    repeats_at: repeats_at.map(|address| address.wrapping_add(bias)),
                     place: function.place(owner, address, Some((path.to_owned(), line))),
                     values: values
                         .iter()

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 fn site(symbols: &Symbols, address: u64) -> Site {
-    Site { address, view: 0, place: symbols.positions(address).swap_remove(0), values: Vec::new() }
+    Site { address, view: 0, repeats_at: None, place: symbols.positions(address).swap_remove(0), values: Vec::new() }
 }
 
 pub(super) fn add_lines(

@@ -9,7 +9,7 @@ use super::{Absent, Context, Expression, Machine};
 use crate::names::dwarf::{Entries, Entry};
 use crate::names::lookup::LookupError;
 use crate::names::variables::{self, DEPTH_MAX};
-use crate::names::{Scalar, ScalarKind};
+use crate::names::{Scalar, ScalarKind, definitions};
 use std::ops::Range;
 
 /// Compiles the path of a subscript.
@@ -61,7 +61,7 @@ pub(super) fn type_of<'a>(entries: &Entries<'a>, entry: &Entry<'a>) -> Option<En
 
 /// The size of a type, or 0 if that is unknown.
 pub(super) fn size_of<'a>(entries: &Entries<'a>, of: &Entry<'a>) -> u64 {
-    variables::size(entries, of, DEPTH_MAX).unwrap_or(0)
+    variables::size(entries, &definitions::of(entries, of), DEPTH_MAX).unwrap_or(0)
 }
 
 pub(super) fn is_pointer(of: &Entry<'_>) -> bool {
@@ -99,7 +99,7 @@ pub(super) fn members<'a>(entries: &Entries<'a>, owner: &Entry<'a>) -> Vec<Membe
         }
         Some(member)
     };
-    owner.children().iter().filter_map(describe).collect()
+    definitions::of(entries, owner).children().iter().filter_map(describe).collect()
 }
 
 /// A member of `owner`, of its base classes, or of its anonymous members.

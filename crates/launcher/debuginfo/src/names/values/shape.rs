@@ -5,7 +5,7 @@ use super::elements::Elements;
 use super::select::{Member, is_pointer, members, size_of, type_of};
 use crate::names::dwarf::Entry;
 use crate::names::variables::is_atomic_class;
-use crate::names::{Scalar, ScalarKind};
+use crate::names::{Scalar, ScalarKind, definitions};
 use gimli::AttributeValue;
 use std::ops::Range;
 
@@ -110,6 +110,7 @@ impl Shape {
 
     fn nested<'a>(context: &Context<'_, 'a>, of: &Entry<'a>, depth: usize) -> Self {
         let entries = context.entries;
+        let of = &definitions::of(entries, of);
         let name = entries.name(of).unwrap_or_default();
         let size = size_of(entries, of);
         let is_character = |of: &Entry<'a>| entries.name(of).as_deref() == Some("char") && size_of(entries, of) == 1;

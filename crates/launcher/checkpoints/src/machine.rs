@@ -1,17 +1,18 @@
 //! The innermost frame of the halted thread, as expressions read it.
 
-use crate::program::Program;
-use relive_checkpoints::memory::Memory;
-use relive_checkpoints::thread_local;
-use relive_checkpoints::threads::Thread;
+use crate::memory::Memory;
+use crate::thread_local::Modules;
+use crate::threads::Thread;
 use relive_debuginfo::names::values::{Machine, XMM0};
 
-/// Indices into a thread's context.
-pub(crate) const RSP: usize = 4;
-pub(crate) const RSI: usize = 6;
-pub(crate) const RDI: usize = 7;
-/// Go's code has its goroutine there.
-pub(crate) const R14: usize = 14;
+/// The index of the stack pointer in a thread's context.
+pub const RSP: usize = 4;
+/// That of the second argument.
+pub const RSI: usize = 6;
+/// That of the first argument.
+pub const RDI: usize = 7;
+/// That of the register in which Go's code has its goroutine.
+pub const R14: usize = 14;
 /// The same index for each DWARF number.
 const GENERAL: [usize; 16] = [0, 2, 1, 3, RSI, RDI, 5, RSP, 8, 9, 10, 11, 12, 13, R14, 15];
 /// Offsets in an `xsave` image: of the first vector register, and of the mask of the parts that are not all zeros.
@@ -19,12 +20,17 @@ const VECTORS: u64 = 160;
 const PARTS_IN_USE: u64 = 512;
 const VECTORS_IN_USE: u64 = 2;
 
-pub(crate) struct Halted<'a> {
-    pub(crate) program: &'a Program<'a>,
-    pub(crate) memory: &'a Memory,
-    pub(crate) thread: &'a Thread,
+/// The running thread of a halted process.
+#[derive(Debug)]
+pub struct Halted<'a> {
+    /// The modules of the process.
+    pub modules: &'a Modules,
+    /// Its memory.
+    pub memory: &'a Memory,
+    /// The registers.
+    pub thread: &'a Thread,
     /// The register and the offset that give the canonical frame address.
-    pub(crate) frame_rule: Option<(u16, i64)>,
+    pub frame_rule: Option<(u16, i64)>,
 }
 
 impl Machine for Halted<'_> {
@@ -48,6 +54,6 @@ impl Machine for Halted<'_> {
     }
 
     fn thread_local_block(&self, bias: u64) -> Option<u64> {
-        thread_local::block(self.memory, self.thread.fs_base, self.program.module_number(self.memory, bias)?)
+        self.modules.block(self.memory, self.thread.fs_base, bias)
     }
 }
