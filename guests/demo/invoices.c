@@ -19,7 +19,7 @@ int main(void)
     for (int number = 0; number < 200; number++)
         invoices[number].price = 20 + number % 50;
     grant(12, "5");
-    grant(137, "2500"); // in cents, by mistake
+    grant(137, "991231"); // the date of expiry, by mistake
     for (int number = 0; number < 200; number++) {
         int total = invoices[number].price - invoices[number].discount;
         printf("invoice %d: total %d\n", number, total);
