@@ -1,47 +1,13 @@
 //! Formats frames with short names and paths, and distinguishes the program's frames from those of system libraries.
 //! The text report, SARIF, suppressions and grouping all use these rules.
 
-use crate::names::{Frame, base_name};
+mod origin;
 
-/// Name prefixes of system libraries, whose frames are less informative than their callers.
-const SYSTEM_MODULES: [&str; 10] =
-    ["libc.so", "libc-", "ld-linux", "libpthread", "libstdc++", "libc++", "libgcc_s", "libatomic", "libm.so", "[vdso]"];
-/// Path prefixes of system headers and sources, whose inlined frames are less informative than their callers.
-const SYSTEM_FILES: [&str; 4] = ["/usr/include/", "/usr/lib/gcc/", "/rustc/", "/usr/src/"];
+use crate::names::{Frame, base_name};
+pub use origin::{is_dependency, is_system, is_system_module};
+
 /// Where the name of a lock ends and its private members begin, in glibc, libstdc++, libc++ and Rust's std.
 const PRIVATE_MEMBERS: [&str; 8] = [".__", "._M_", "._IO_", "._flags", ".inner.", ".futex", ".state.v", ".v.value"];
-
-/// Whether the frame's module is the C or C++ library, or the dynamic loader.
-pub fn is_system_module(frame: &Frame) -> bool {
-    let name = frame.module.as_deref().map(base_name).unwrap_or_default();
-    SYSTEM_MODULES.iter().any(|system| name.starts_with(system))
-}
-
-/// Whether the frame is in a system library, or inlined from one of its headers.
-pub fn is_system(frame: &Frame) -> bool {
-    let file = frame.file.as_deref().unwrap_or_default();
-    frame.is_standard
-        || is_system_module(frame)
-        // rustc generates this function for `catch_unwind`, without a line.
-        || frame.function.as_deref() == Some("__rust_try")
-        || SYSTEM_FILES.iter().any(|system| file.starts_with(system) || file.contains("/rustlib/src/"))
-}
-
-/// Whether the frame's source belongs to a package that Cargo, Conan, vcpkg, `CMake`, Go or pip has fetched.
-pub fn is_dependency(frame: &Frame) -> bool {
-    const FOLDERS: [&str; 9] = [
-        "/registry/src/",
-        "/git/checkouts/",
-        "/rust/deps/",
-        "/.conan2/",
-        "/vcpkg_installed/",
-        "/_deps/",
-        "/pkg/mod/",
-        "/site-packages/",
-        "/dist-packages/",
-    ];
-    frame.file.as_deref().is_some_and(|file| FOLDERS.iter().any(|folder| file.contains(folder)))
-}
 
 /// The innermost frame of user code, even if it has no name. Falls back to the innermost frame.
 pub fn user_frame(stack: &[Frame]) -> Option<&Frame> {

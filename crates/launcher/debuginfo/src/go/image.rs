@@ -16,6 +16,12 @@ pub(super) fn has_runtime(elf: &Elf<'_>) -> bool {
     elf.section_by_name(".go.buildinfo").is_some()
 }
 
+/// The build information has the lines that `go version -m` prints.
+fn main_module(elf: &Elf<'_>) -> Option<String> {
+    let text = String::from_utf8_lossy(elf.section_by_name(".go.buildinfo")?.data().ok()?);
+    Some(text.split_once("\nmod\t")?.1.split_once('\t')?.0.to_owned())
+}
+
 /// The sections that hold data, by address.
 struct Data<'a> {
     sections: Vec<(u64, &'a [u8])>,
@@ -72,5 +78,6 @@ pub(super) fn read(elf: &Elf<'_>) -> Option<GoTables> {
     let mut tables = GoTables::new(data.from(header)?.to_vec(), field(TEXT_WORD)?)?;
     let mut candidates = (TEXT_WORD..TEXT_WORD + LATER_WORDS).filter_map(|index| data.from(field(index)?));
     tables.data = candidates.find(|candidate| tables.fits(candidate)).unwrap_or_default().to_vec();
+    tables.main_module = main_module(elf);
     Some(tables)
 }
