@@ -141,7 +141,7 @@ impl Trace {
         run.partial.extend(logs.ends_early.iter().map(|why| format!("the recording ends early: {why}")));
         if let Self::Library(trace) = self {
             run.title = trace.parts().iter().map(|part| title(&part.command)).collect::<Vec<_>>().join("; ");
-            run.replays.push(library_replay(trace, std::fs::read(logs.log(0))?));
+            run.replays.push(library_replay(trace, source::read_log(&logs.log(0))?));
         }
         for (rank, replayer) in self.replayers().iter().enumerate() {
             let races = match races {
@@ -200,7 +200,7 @@ fn collect_job(job: &JobTrace, logs: &mut EventLogs, allow: Allow) -> Result<Col
     }
 }
 
-fn library_replay(trace: &LibraryTrace, log: Vec<u8>) -> source::Replay {
+fn library_replay(trace: &LibraryTrace, log: source::Bytes) -> source::Replay {
     let mut replay = source::Replay { log, ..source::Replay::default() };
     let mut numbers = std::collections::BTreeMap::new();
     for tape in trace.of_kind(Kind::Process) {

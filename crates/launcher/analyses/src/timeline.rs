@@ -11,8 +11,8 @@ use relive_timeline::source;
 use relive_trace::manifest::Hang;
 use relive_trace::recording::End;
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 /// Gives `relive-timeline` the recorded paths of a trace's files.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ pub fn logged_replay(replayer: &Replayer, logs: &EventLogs, races: Option<&Saved
         (process.index, source::Process { pid: process.pid, name, has_ended, has_failed, forked_from })
     });
     Ok(source::Replay {
-        log: fs::read(logs.log(rank.unwrap_or(0)))?,
+        log: source::read_log(&logs.log(rank.unwrap_or(0)))?,
         has_succeeded: recording.manifest.outcome == Some(relive_trace::manifest::Outcome::Exited(0)),
         gaps: source::Gaps {
             lacks_syscalls: !manifest.environment_recorded && rank.is_none(),

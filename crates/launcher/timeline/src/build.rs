@@ -23,7 +23,7 @@ use relive_eventlog::Op;
 use relive_eventlog::file::{self, word};
 use std::collections::BTreeMap;
 
-/// The most events that a timeline may have. They take about 50 bytes each.
+/// The most events that a timeline may have. They take about 100 bytes each in a temporary file.
 pub const EVENTS_MAX: usize = 100_000_000;
 
 /// Why a timeline cannot be built.

@@ -33,15 +33,11 @@ pub(crate) enum OnPath {
 pub(crate) fn walk<'a>(timeline: &'a Timeline, schedule: &'a Schedule) -> impl Iterator<Item = (u32, OnPath)> + 'a {
     let mut next = Some(schedule.last).filter(|&last| last != NONE);
     // The path only goes back, so each track is searched once in all.
-    let mut earlier: Vec<&[u32]> = timeline.tracks.iter().map(|track| &track.events[..]).collect();
+    let mut earlier: Vec<_> = timeline.tracks.iter().map(|track| track.events.iter()).collect();
     std::iter::from_fn(move || {
         let event = next?;
         let cause = schedule.delayed_by(timeline, event);
-        next = cause.or_else(|| {
-            let earlier = &mut earlier[timeline.event(event).track as usize];
-            *earlier = &earlier[..earlier.iter().rposition(|&it| it < event).map_or(0, |last| last + 1)];
-            earlier.last().copied()
-        });
+        next = cause.or_else(|| earlier[timeline.event(event).track as usize].rfind(|&it| it < event));
         Some((event, if cause.is_some() { OnPath::FromCause } else { OnPath::Whole }))
     })
 }
@@ -133,7 +129,7 @@ impl Sums {
         let (marks, mut sums) = (marks(timeline, schedule), Self::default());
         for track in &timeline.tracks {
             let (mut holds, mut time, mut from) = (Holds::default(), 0, Boundary::Kind(Kind::Start));
-            for &index in &track.events {
+            for index in track.events.iter() {
                 let (event, start, end) = (timeline.event(index), schedule.start(index), schedule.end(index));
                 let to = match timeline.names.place_index(event.site) {
                     NONE => Boundary::Kind(event.kind),
@@ -156,7 +152,7 @@ impl Sums {
                     }
                 }
                 if work + cost > 0 {
-                    holds.objects(timeline).for_each(|lock| *sums.locks.entry(lock).or_default() += work + cost);
+                    holds.objects().for_each(|lock| *sums.locks.entry(lock).or_default() += work + cost);
                 }
                 holds.apply(timeline, index);
                 (time, from) = (end, to);
@@ -222,10 +218,11 @@ fn steps(timeline: &Timeline, schedule: &Schedule, shown: usize) -> (usize, Vec<
 impl Report {
     /// Reports the critical path of `schedule`, with its `steps_shown` longest steps.
     pub fn new(timeline: &Timeline, schedule: &Schedule, steps_shown: usize) -> Self {
+        schedule.keep_in_memory(timeline);
         let (sums, length) = (Sums::of(timeline, schedule), schedule.length);
         let part = |name: &str, time_ns| Share { name: name.to_owned(), time_ns, fraction: share(time_ns, length) };
         let objects =
-            |sums| largest(sums, length).map(|(object, time)| part(timeline.object_name(object), time)).collect();
+            |sums| largest(sums, length).map(|(object, time)| part(&timeline.object_name(object), time)).collect();
         let describe = |boundary| match boundary {
             Boundary::Place(place) => {
                 let place = &timeline.names.places[place as usize];

@@ -29,6 +29,7 @@ pub enum Format {
 /// # Errors
 /// Any error of `out`.
 pub fn write(timeline: &Timeline, schedule: &Schedule, format: Format, out: &mut impl Write) -> io::Result<()> {
+    schedule.keep_in_memory(timeline);
     match format {
         Format::Perfetto => perfetto::write(timeline, schedule, out),
         Format::Paje => paje::write(timeline, schedule, out),
@@ -43,11 +44,11 @@ fn remarks(timeline: &Timeline) -> impl Iterator<Item = String> {
 }
 
 /// The name of a slice that belongs to `event`: `running`, `wait: lock A`, `read` or `MPI_Init`.
-fn slice_name(timeline: &Timeline, state: State, event: &Event) -> String {
+fn slice_name(timeline: &Timeline, state: State, event: Event) -> String {
     match state {
         State::Running => state.name().to_owned(),
         State::Waiting => format!("wait: {}", timeline.describe(event)),
-        State::Call => timeline.object_name(event.object).to_owned(),
+        State::Call => timeline.object_name(event.object),
     }
 }
 
@@ -101,7 +102,7 @@ impl<T> Labels<T> {
         &mut self,
         timeline: &Timeline,
         state: Option<State>,
-        event: &Event,
+        event: Event,
         make: impl FnOnce(String, usize) -> T,
     ) -> &T {
         let key =

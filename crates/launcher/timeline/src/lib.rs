@@ -20,6 +20,7 @@ pub mod messages;
 mod model;
 mod names;
 pub mod page;
+mod paged;
 mod schedule;
 mod slices;
 pub mod source;

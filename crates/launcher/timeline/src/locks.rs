@@ -155,7 +155,7 @@ impl Object {
         let object = timeline.object(index);
         let name = match object.class {
             Class::Thread => timeline.track_name(object.address as u32),
-            _ => timeline.object_name(index).to_owned(),
+            _ => timeline.object_name(index),
         };
         Self { class: object.class.name(), name }
     }

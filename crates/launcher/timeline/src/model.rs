@@ -1,11 +1,14 @@
 //! The history graph: tracks, their events, and the event that each one had to wait for.
 //!
-//! Everything refers to everything else by index, and an event takes 28 bytes, because a timeline may have tens of
-//! millions.
+//! Everything refers to everything else by index. A timeline may have tens of millions of events, so their lists are
+//! [`Paged`].
 
 use crate::names::Names;
+use crate::paged::{Paged, stored};
 use crate::source::{Gaps, Mark};
 use relive_languages::LogicalThread;
+use rustc_hash::FxHashMap;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 /// The index that refers to nothing.
@@ -16,8 +19,10 @@ pub struct Timeline {
     pub(crate) title: String,
     pub(crate) groups: Vec<Group>,
     pub(crate) tracks: Vec<Track>,
-    pub(crate) events: Vec<Event>,
-    pub(crate) objects: Vec<Object>,
+    pub(crate) events: Paged<Event>,
+    pub(crate) objects: Paged<Object>,
+    /// The names that have been asked for. Finding that of a variable takes time, and most reports need few.
+    pub(crate) object_names: RefCell<FxHashMap<u32, String>>,
     pub(crate) names: Names,
     /// The event that follows each mark.
     pub(crate) marks: Vec<(u32, Mark)>,
@@ -57,23 +62,22 @@ impl Timeline {
         &self.notes
     }
 
-    pub(crate) fn event(&self, index: u32) -> &Event {
-        &self.events[index as usize]
+    pub(crate) fn event(&self, index: u32) -> Event {
+        self.events.at(index as usize)
     }
 
     pub(crate) fn track(&self, index: u32) -> &Track {
         &self.tracks[index as usize]
     }
 
-    pub(crate) fn object(&self, index: u32) -> &Object {
-        &self.objects[index as usize]
+    pub(crate) fn object(&self, index: u32) -> Object {
+        self.objects.at(index as usize)
     }
 
     /// The name of an object; empty for [`NONE`].
-    pub(crate) fn object_name(&self, index: u32) -> &str {
-        self.objects
-            .get(index as usize)
-            .map_or("", |object| object.name.get_or_init(|| self.names.of_object(self, object)))
+    pub(crate) fn object_name(&self, index: u32) -> String {
+        let Some(object) = self.objects.get(index as usize) else { return String::new() };
+        self.object_names.borrow_mut().entry(index).or_insert_with(|| self.names.of_object(self, &object)).clone()
     }
 
     /// The name of a track, with its group if threads of other groups have the same one.
@@ -87,8 +91,8 @@ impl Timeline {
     }
 
     /// What an event does, in a few words, such as `lock accounts[2].mutex`.
-    pub(crate) fn describe(&self, event: &Event) -> String {
-        [event.kind.name(), self.object_name(event.object)].join(" ").trim_end().to_owned()
+    pub(crate) fn describe(&self, event: Event) -> String {
+        [event.kind.name(), &self.object_name(event.object)].join(" ").trim_end().to_owned()
     }
 }
 
@@ -121,7 +125,9 @@ pub(crate) struct Signals {
 pub(crate) struct Track {
     pub(crate) name: String,
     pub(crate) group: u32,
-    pub(crate) events: Vec<u32>,
+    pub(crate) events: Paged<u32>,
+    /// It has an event that ends its process.
+    pub(crate) ends_process: bool,
     pub(crate) fate: Fate,
     /// It waits in a thread pool, without an event, until another track of its group needs it.
     pub(crate) is_idle: bool,
@@ -212,6 +218,8 @@ pub(crate) struct Transfer {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Span(f32);
 
+stored!(Span as u32, |span| span.0.to_bits(), |bits| Self(f32::from_bits(bits)));
+
 #[expect(clippy::cast_precision_loss, reason = "no measured duration is more precise")]
 impl Span {
     pub(crate) fn of_nanoseconds(count: u64) -> Self {
@@ -244,6 +252,8 @@ pub(crate) struct Event {
     pub(crate) may_fail: bool,
 }
 
+stored!(Event { work: Span, cost: Span, link: u32, track: u32, object: u32, site: u32, kind: Kind, may_fail: bool });
+
 impl Event {
     pub(crate) fn new(kind: Kind, object: u32, site: u32) -> Self {
         let (work, cost) = (Span::default(), Span::default());
@@ -251,23 +261,27 @@ impl Event {
     }
 }
 
-macro_rules! kinds {
-    ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
-        /// What an event does.
+macro_rules! named_enum {
+    ($(#[$about:meta])* $type:ident: $($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
+        $(#[$about])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub(crate) enum Kind { $($(#[$doc])* $name,)* }
+        pub(crate) enum $type { $($(#[$doc])* $name,)* }
 
-        impl Kind {
-            pub(crate) const ALL: &[Kind] = &[$(Kind::$name,)*];
+        impl $type {
+            pub(crate) const ALL: &[Self] = &[$(Self::$name,)*];
 
             pub(crate) const fn name(self) -> &'static str {
-                match self { $(Kind::$name => $text,)* }
+                match self { $(Self::$name => $text,)* }
             }
         }
+
+        stored!($type as u32, |it| it as u32, |index| Self::ALL[index as usize]);
     };
 }
 
-kinds! {
+named_enum! {
+    /// What an event does.
+    Kind:
     Start = "start",
     Finish = "finish",
     Exit = "exit",
@@ -322,7 +336,7 @@ impl Kind {
 }
 
 /// What an event operates on.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Object {
     pub(crate) class: Class,
     /// Its address; for a thread, the index of its track.
@@ -331,50 +345,27 @@ pub(crate) struct Object {
     pub(crate) first_use: (u32, u32),
     /// A lock that a thread other than its holder has unlocked. It works like a semaphore, and has no critical sections.
     pub(crate) is_passed_on: bool,
-    /// Finding a variable's name takes time, and most reports need few.
-    pub(crate) name: std::cell::OnceCell<String>,
 }
 
-/// The type of an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Class {
-    Mutex,
-    SpinLock,
-    Stream,
-    RwLock,
-    SharedObject,
-    Condition,
-    Futex,
-    Semaphore,
-    Barrier,
-    Initialiser,
-    Thread,
-    Signal,
-    Syscall,
-    MpiFunction,
-    EntryPoint,
-    Method,
-}
+stored!(Object { class: Class, address: u64, first_use: (u32, u32), is_passed_on: bool });
 
-impl Class {
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Mutex => "mutex",
-            Self::SpinLock => "spin lock",
-            Self::Stream => "stream",
-            Self::RwLock => "rwlock",
-            Self::SharedObject => "shared object",
-            Self::Condition => "condition variable",
-            Self::Futex => "futex",
-            Self::Semaphore => "semaphore",
-            Self::Barrier => "barrier",
-            Self::Initialiser => "initialiser",
-            Self::Thread => "thread",
-            Self::Signal => "signal",
-            Self::Syscall => "system call",
-            Self::MpiFunction => "MPI function",
-            Self::EntryPoint => "entry point",
-            Self::Method => "method",
-        }
-    }
+named_enum! {
+    /// The type of an object.
+    Class:
+    Mutex = "mutex",
+    SpinLock = "spin lock",
+    Stream = "stream",
+    RwLock = "rwlock",
+    SharedObject = "shared object",
+    Condition = "condition variable",
+    Futex = "futex",
+    Semaphore = "semaphore",
+    Barrier = "barrier",
+    Initialiser = "initialiser",
+    Thread = "thread",
+    Signal = "signal",
+    Syscall = "system call",
+    MpiFunction = "MPI function",
+    EntryPoint = "entry point",
+    Method = "method",
 }

@@ -232,7 +232,7 @@ impl Names {
             return Some(global.name.as_deref().map_or_else(offset, without_private_members));
         }
         // A local variable is usually in a frame of the thread that uses it first, or of that thread's creator.
-        let creation = track.events.first().and_then(|&start| timeline.events.get(timeline.event(start).link as usize));
+        let creation = track.events.first().and_then(|start| timeline.events.get(timeline.event(start).link as usize));
         let sites = [site, creation.map_or(NONE, |event| event.site)];
         let local = |site: u32| symbols.local(&self.sites.get(site as usize)?.stack, object.address);
         sites.into_iter().find_map(local).map(|local| without_private_members(&local.name))

@@ -69,7 +69,9 @@ fn marks(timeline: &Timeline, schedule: &Schedule, places: &mut Used) -> Vec<Val
         }
         all.push(marked);
     }
-    for (index, event) in (0..).zip(&timeline.events).filter(|(_, event)| event.kind == Kind::Crash).take(MARKS_MAX) {
+    for (index, event) in
+        (0..).zip(timeline.events.iter()).filter(|(_, event)| event.kind == Kind::Crash).take(MARKS_MAX)
+    {
         all.push(mark("crash", index, format!("crashes with {}", timeline.object_name(event.object)), None));
     }
     // The access lies somewhere in the work before the event, whose line is not that of the access.
@@ -133,6 +135,7 @@ pub fn write(
     export_command: &str,
     out: &mut impl Write,
 ) -> io::Result<()> {
+    schedule.keep_in_memory(timeline);
     let lines = SCRIPTS.iter().flat_map(|script| script.split_inclusive('\n'));
     let script: String = lines.filter(|line| !line.starts_with("import ")).collect();
     // A `<` can occur only inside a JSON string, where this escape means the same.

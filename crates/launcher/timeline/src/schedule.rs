@@ -5,6 +5,7 @@
 
 use crate::holds::Holds;
 use crate::model::{Event, Kind, NONE, Timeline};
+use crate::paged::{NEAR_ITEMS, Paged, stored};
 use rustc_hash::FxHashMap;
 
 /// A hand-over takes at least this many nanoseconds, so that an arrow's ends are in order even for a tool that sorts
@@ -12,8 +13,6 @@ use rustc_hash::FxHashMap;
 const HAND_OVER_NS: u64 = 1;
 /// Times stop at about 100 days, so that their sums cannot overflow and JavaScript represents them exactly.
 const TIME_MAX_NS: u64 = 1 << 53;
-/// The end of an event that has no time yet.
-const UNSCHEDULED: u64 = u64::MAX;
 
 /// Factors for the measured durations.
 #[derive(Clone, Debug)]
@@ -33,15 +32,25 @@ impl Default for Scales {
 /// The times of a timeline's events, in nanoseconds since the start of the run.
 #[derive(Debug)]
 pub struct Schedule {
-    /// By event: when its work is done and it starts to wait, and when it is complete.
-    starts: Vec<u64>,
-    ends: Vec<u64>,
-    /// By event: the event that it waits for. If it accumulates, the latest event of its chain.
-    causes: Vec<u32>,
+    /// By event.
+    times: Paged<Times>,
     /// The event that ends last, and the time of that.
     pub(crate) last: u32,
     pub(crate) length: u64,
 }
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Times {
+    /// When the event's work is done and it starts to wait, and when it is complete.
+    start: u64,
+    end: u64,
+    /// The event that it waits for. If it accumulates, the latest event of its chain.
+    cause: u32,
+}
+
+stored!(Times { start: u64, end: u64, cause: u32 });
+
+const UNSCHEDULED: Times = Times { start: 0, end: u64::MAX, cause: NONE };
 
 /// The progress of one track.
 #[derive(Clone, Default)]
@@ -54,37 +63,48 @@ struct Cursor {
 impl Schedule {
     /// Schedules `timeline` with its durations scaled.
     pub fn new(timeline: &Timeline, scales: &Scales) -> Self {
-        let count = timeline.events.len();
-        let (starts, ends, causes) = (vec![0; count], vec![UNSCHEDULED; count], vec![NONE; count]);
-        let mut schedule = Self { starts, ends, causes, last: NONE, length: 0 };
+        let mut schedule = Self { times: Paged::large(), last: NONE, length: 0 };
+        // The events of each rank follow those of the one before, and all ranks advance together.
+        let ranks = timeline.groups.iter().filter(|group| group.rank.is_some()).count();
+        timeline.events.widen(ranks);
+        schedule.times.widen(ranks);
         let mut cursors = vec![Cursor::default(); timeline.tracks.len()];
         // The tracks that can go on, and for an event the tracks that wait for it.
         let mut runnable: Vec<u32> = (0..cursors.len() as u32).rev().collect();
         let mut waiting: FxHashMap<u32, Vec<u32>> = FxHashMap::default();
-        let mut is_awaited = vec![false; count];
+        // No track passes this event before all have come as far as they can, so that they use the same pages.
+        let mut horizon = NEAR_ITEMS;
+        let mut at_horizon = Vec::new();
         let mut forced = None;
         while let Some(track) = runnable.pop() {
             let cursor = &mut cursors[track as usize];
-            while let Some(&index) = timeline.track(track).events.get(cursor.position) {
+            while let Some(index) = timeline.track(track).events.get(cursor.position) {
+                if index as usize >= horizon {
+                    at_horizon.push(track);
+                    break;
+                }
                 let mut link = timeline.event(index).link;
-                if link != NONE && schedule.ends[link as usize] == UNSCHEDULED {
+                if link != NONE && schedule.times.get(link as usize).is_none_or(|it| it == UNSCHEDULED) {
                     if forced != Some(index) {
                         waiting.entry(link).or_default().push(track);
-                        is_awaited[link as usize] = true;
                         break;
                     }
                     link = NONE;
                 }
                 schedule.place(timeline, scales, cursor, index, link);
-                if is_awaited[index as usize] {
-                    runnable.extend(waiting.remove(&index).unwrap_or_default());
+                if let Some(woken) = waiting.remove(&index) {
+                    runnable.extend(woken);
                 }
+            }
+            if runnable.is_empty() && !at_horizon.is_empty() {
+                horizon += NEAR_ITEMS;
+                runnable.append(&mut at_horizon);
             }
             // The links of messages and pipes are inferred, and can form a cycle. Its earliest event loses its link.
             if runnable.is_empty() {
-                let next = |track: u32| timeline.track(track).events[cursors[track as usize].position];
+                let next = |track: u32| timeline.track(track).events.at(cursors[track as usize].position);
                 forced = waiting.values().flatten().map(|&track| next(track)).min();
-                if let Some(&Event { link, track, .. }) = forced.map(|index| timeline.event(index)) {
+                if let Some(Event { link, track, .. }) = forced.map(|index| timeline.event(index)) {
                     waiting.entry(link).or_default().retain(|&other| other != track);
                     runnable.push(track);
                 }
@@ -98,7 +118,7 @@ impl Schedule {
         let (event, at) = (timeline.event(index), index as usize);
         let (mut work_factor, mut cost_factor) = (1.0, if event.kind.has_latency() { scales.latency } else { 1.0 });
         if !scales.objects.is_empty() {
-            work_factor = cursor.holds.objects(timeline).filter_map(|object| scales.objects.get(&object)).product();
+            work_factor = cursor.holds.objects().filter_map(|object| scales.objects.get(&object)).product();
             // The time of a message is not the holder's, and that of a request not the entry point's.
             cost_factor *= match event.kind {
                 Kind::Admit => 1.0,
@@ -112,7 +132,7 @@ impl Schedule {
         let (start, cost) =
             (cursor.time.saturating_add(event.work.scaled(work_factor)), event.cost.scaled(cost_factor));
         let cause = match timeline.events.get(link as usize) {
-            Some(linked) if linked.kind.accumulates() => self.causes[link as usize],
+            Some(linked) if linked.kind.accumulates() => self.times.at(link as usize).cause,
             _ => link,
         };
         let possible = match timeline.events.get(cause as usize) {
@@ -125,11 +145,25 @@ impl Schedule {
             _ => start.max(possible).saturating_add(cost),
         };
         let end = end.min(TIME_MAX_NS);
-        self.causes[at] = if event.kind.accumulates() && possible <= end { index } else { cause };
-        (self.starts[at], self.ends[at], cursor.time) = (start.min(end), end, end);
+        let cause = if event.kind.accumulates() && possible <= end { index } else { cause };
+        while self.times.len() <= at {
+            self.times.push(UNSCHEDULED);
+        }
+        *self.times.at_mut(at) = Times { start: start.min(end), end, cause };
+        cursor.time = end;
         cursor.position += 1;
         if end >= self.length {
             (self.last, self.length) = (index, end);
+        }
+    }
+
+    /// Prepares for a report that jumps between the events of `timeline`, and so would read each page many times.
+    pub(crate) fn keep_in_memory(&self, timeline: &Timeline) {
+        self.times.keep_in_memory();
+        timeline.events.keep_in_memory();
+        timeline.objects.keep_in_memory();
+        for track in &timeline.tracks {
+            track.events.keep_in_memory();
         }
     }
 
@@ -140,16 +174,16 @@ impl Schedule {
 
     /// When the work before the event is done.
     pub(crate) fn start(&self, event: u32) -> u64 {
-        self.starts[event as usize]
+        self.times.at(event as usize).start
     }
 
     pub(crate) fn end(&self, event: u32) -> u64 {
-        self.ends[event as usize]
+        self.times.at(event as usize).end
     }
 
     /// The event of another track that `event` depends on.
     pub(crate) fn cause(&self, timeline: &Timeline, event: u32) -> Option<u32> {
-        let (own, cause) = (timeline.event(event), self.causes[event as usize]);
+        let (own, cause) = (timeline.event(event), self.times.at(event as usize).cause);
         let other = timeline.events.get(cause as usize)?;
         (!own.kind.accumulates() && other.track != own.track).then_some(cause)
     }

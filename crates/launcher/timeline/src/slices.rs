@@ -111,8 +111,9 @@ impl Cursor {
         if let Some(item) = self.items.front() {
             return Some(item.time);
         }
-        let events = &timeline.track(track).events[self.position..];
-        let event = *events.first()?;
+        let events = &timeline.track(track).events;
+        let rest = self.position..events.len();
+        let event = events.get(self.position)?;
         self.position += 1;
         let is_blocked = timeline.event(event).kind == Kind::Blocked;
         let mut push = |time, change| self.items.push_back(Item { time, track, event, change });
@@ -123,7 +124,11 @@ impl Cursor {
             let start = std::mem::replace(&mut self.time, end);
             let Some(state) = state.filter(|_| end > start) else { continue };
             let until = self.running_until.filter(|_| state == State::Running).unwrap_or_else(|| {
-                let until = if state == State::Running { end_of_running(timeline, schedule, events) } else { end };
+                let until = if state == State::Running {
+                    end_of_running(timeline, schedule, events.range(rest.clone()))
+                } else {
+                    end
+                };
                 push(start, Change::Begin(state, until));
                 until
             });
@@ -140,8 +145,13 @@ impl Cursor {
 }
 
 /// The end of the running slice that includes the work of the first of `events`. Events that take no time do not end it.
-fn end_of_running(timeline: &Timeline, schedule: &Schedule, events: &[u32]) -> u64 {
-    let takes_time =
-        |&&event: &&u32| schedule.end(event) > schedule.start(event) || timeline.event(event).kind == Kind::Blocked;
-    events.iter().find(takes_time).or(events.last()).map_or(0, |&event| schedule.start(event))
+fn end_of_running(timeline: &Timeline, schedule: &Schedule, events: impl Iterator<Item = u32>) -> u64 {
+    let mut end = 0;
+    for event in events {
+        end = schedule.start(event);
+        if schedule.end(event) > end || timeline.event(event).kind == Kind::Blocked {
+            break;
+        }
+    }
+    end
 }

@@ -1,7 +1,9 @@
 //! What the launcher passes to [`crate::Timeline::build`]: event logs, and what the trace says about their threads.
 
+pub use relive_spool::Bytes;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 /// One run of a program, a job or a set of RPC processors.
@@ -25,7 +27,7 @@ pub struct Run {
 #[derive(Debug, Default)]
 pub struct Replay {
     /// The contents of its event log.
-    pub log: Vec<u8>,
+    pub log: Bytes,
     /// Its rank in an MPI job.
     pub rank: Option<u32>,
     /// Replays with the same name ran together on one host, so their time stamps can be compared.
@@ -44,6 +46,21 @@ pub struct Replay {
     pub has_succeeded: bool,
     /// What the trace lacks.
     pub gaps: Gaps,
+}
+
+/// The contents of the event log at `path`. A long one takes no memory until it is used.
+///
+/// # Errors
+/// If the file cannot be read.
+pub fn read_log(path: &Path) -> io::Result<Bytes> {
+    let file = std::fs::File::open(path)?;
+    let mut log = relive_spool::Writer::expecting(file.metadata()?.len() as usize);
+    let mut reader = BufReader::new(file);
+    while !reader.fill_buf()?.is_empty() {
+        log.push(reader.buffer());
+        reader.consume(reader.buffer().len());
+    }
+    Ok(log.finish())
 }
 
 /// What a trace lacks that could matter in a hang.

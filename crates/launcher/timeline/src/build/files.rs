@@ -3,6 +3,7 @@
 
 use super::graph::Graph;
 use super::threads::Step;
+use crate::paged::Paged;
 use relive_eventlog::Op;
 use rustc_hash::FxHashMap;
 
@@ -12,8 +13,8 @@ type Table = FxHashMap<u32, (usize, usize)>;
 /// One direction of a pipe or socket pair. Each transfer has the number of bytes up to its end, and its event.
 #[derive(Default)]
 struct Pipe {
-    writes: Vec<(u64, u32)>,
-    reads: Vec<(u64, u32)>,
+    writes: Paged<(u64, u32)>,
+    reads: Paged<(u64, u32)>,
 }
 
 #[derive(Default)]
@@ -27,7 +28,7 @@ pub(super) struct Files {
     reaped: Vec<(u32, u64)>,
 }
 
-fn append(transfers: &mut Vec<(u64, u32)>, bytes: u64, event: u32) {
+fn append(transfers: &mut Paged<(u64, u32)>, bytes: u64, event: u32) {
     transfers.push((transfers.last().map_or(0, |last| last.0).saturating_add(bytes), event));
 }
 
@@ -88,10 +89,10 @@ impl Files {
             ends.get(&pid).into_iter().for_each(|&end| graph.event_mut(event).link = end);
         }
         for Pipe { writes, reads } in &self.pipes {
-            for &(end, event) in reads {
-                if end > 0
-                    && let Some(&(_, write)) = writes.get(writes.partition_point(|write| write.0 < end))
-                {
+            let mut writes = writes.iter().peekable();
+            for (end, event) in reads.iter().filter(|&(end, _)| end > 0) {
+                while writes.next_if(|write| write.0 < end).is_some() {}
+                if let Some(&(_, write)) = writes.peek() {
                     graph.event_mut(event).link = write;
                 }
             }

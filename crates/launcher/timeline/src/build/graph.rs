@@ -2,9 +2,10 @@
 
 use crate::model::{Class, Event, Fate, Group, Kind, NONE, Need, Object, Span, Timeline, Track};
 use crate::names::Names;
+use crate::paged::Paged;
 use crate::text::printable;
 use rustc_hash::FxHashMap;
-use std::cell::OnceCell;
+use std::cell::RefCell;
 
 pub(super) struct Graph {
     pub(super) timeline: Timeline,
@@ -22,8 +23,9 @@ impl Graph {
             title: printable(title),
             groups: Vec::new(),
             tracks: Vec::new(),
-            events: Vec::new(),
-            objects: Vec::new(),
+            events: Paged::large(),
+            objects: Paged::large(),
+            object_names: RefCell::default(),
             names: Names::default(),
             marks: Vec::new(),
             partial: partial.into_iter().map(printable).collect(),
@@ -50,7 +52,8 @@ impl Graph {
         self.timeline.tracks.push(Track {
             name,
             group,
-            events: Vec::new(),
+            events: Paged::default(),
+            ends_process: false,
             fate: Fate::Runnable,
             is_idle: false,
             calls_mpi: false,
@@ -60,7 +63,7 @@ impl Graph {
     }
 
     pub(super) fn add_object(&mut self, class: Class, address: u64, first_use: (u32, u32)) -> u32 {
-        self.timeline.objects.push(Object { class, address, first_use, is_passed_on: false, name: OnceCell::new() });
+        self.timeline.objects.push(Object { class, address, first_use, is_passed_on: false });
         self.timeline.objects.len() as u32 - 1
     }
 
@@ -69,7 +72,7 @@ impl Graph {
         let key = (class, printable(name.to_owned()));
         self.named.get(&key).copied().unwrap_or_else(|| {
             let object = self.add_object(class, 0, (NONE, NONE));
-            self.timeline.objects[object as usize].name = key.1.clone().into();
+            self.timeline.object_names.get_mut().insert(object, key.1.clone());
             *self.named.entry(key).or_insert(object)
         })
     }
@@ -95,7 +98,9 @@ impl Graph {
     pub(super) fn push(&mut self, track: u32, event: Event) -> u32 {
         let (index, ticks) = (self.next_event(), std::mem::take(&mut self.work[track as usize]));
         self.timeline.events.push(Event { track, work: self.span(ticks), ..event });
-        self.timeline.tracks[track as usize].events.push(index);
+        let track = &mut self.timeline.tracks[track as usize];
+        track.events.push(index);
+        track.ends_process |= matches!(event.kind, Kind::Exit | Kind::Crash);
         index
     }
 
@@ -106,11 +111,11 @@ impl Graph {
 
     /// The last event of a track so far, or [`NONE`].
     pub(super) fn last_event(&self, track: u32) -> u32 {
-        self.timeline.track(track).events.last().copied().unwrap_or(NONE)
+        self.timeline.track(track).events.last().unwrap_or(NONE)
     }
 
     pub(super) fn event_mut(&mut self, index: u32) -> &mut Event {
-        &mut self.timeline.events[index as usize]
+        self.timeline.events.at_mut(index as usize)
     }
 
     /// Ends a track with an operation on `object` that waits for `need`.

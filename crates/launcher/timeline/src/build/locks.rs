@@ -63,7 +63,9 @@ impl Locks {
         // A fork child may unlock what its parent had locked.
         let Some(lock) = self.0.get_mut(&step.identity()).filter(|lock| !lock.holders.is_empty()) else { return };
         let own = lock.holders.iter().position(|holder| holder.track == step.track);
-        graph.timeline.objects[lock.object as usize].is_passed_on |= own.is_none();
+        if own.is_none() {
+            graph.timeline.objects.at_mut(lock.object as usize).is_passed_on = true;
+        }
         let holder = &mut lock.holders[own.unwrap_or(0)];
         holder.depth -= 1;
         if holder.depth > 0 {
@@ -80,7 +82,7 @@ impl Locks {
 
     /// The mutex that the condition wait `step` has unlocked, if another track holds it now.
     pub(super) fn need_after_wait(&self, timeline: &Timeline, step: &Step<'_>) -> Option<(u32, Need)> {
-        let unlock = timeline.event(*timeline.track(step.track).events.last()?);
+        let unlock = timeline.event(timeline.track(step.track).events.last()?);
         if unlock.kind != Kind::Unlock {
             return None;
         }
@@ -126,7 +128,7 @@ impl Locks {
     fn inherited(&self, timeline: &Timeline, step: &Step<'_>) -> Option<Need> {
         let parent = timeline.groups[step.group as usize].forked_from?;
         let object = self.0.get(&(parent, step.record.object))?.object;
-        let start = *timeline.tracks.iter().find(|track| track.group == step.group)?.events.first()?;
+        let start = timeline.tracks.iter().find(|track| track.group == step.group)?.events.first()?;
         let fork = timeline.event(start).link;
         let forking = timeline.events.get(fork as usize)?.track;
         let last = (0..fork).rfind(|&event| timeline.event(event).object == object);

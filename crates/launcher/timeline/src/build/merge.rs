@@ -2,8 +2,13 @@
 
 use super::BuildError;
 use relive_eventlog::{Codec, Record, file};
+use relive_spool::Bytes;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+
+/// The log's pages leave memory each time that so many headers of chunks, or so many records, have been read.
+const CHUNKS_IN_MEMORY: usize = 16;
+const RECORDS_IN_MEMORY: usize = 1 << 16;
 
 /// The records of one writer.
 struct Stream<'a> {
@@ -29,6 +34,8 @@ impl Stream<'_> {
 }
 
 pub(crate) struct Merge<'a> {
+    log: &'a Bytes,
+    records_read: usize,
     streams: Vec<Stream<'a>>,
     /// The stamp of each stream's next record, and the stream's index.
     order: BinaryHeap<Reverse<(u64, usize)>>,
@@ -37,12 +44,17 @@ pub(crate) struct Merge<'a> {
 }
 
 impl<'a> Merge<'a> {
-    pub(crate) fn new(log: &'a [u8]) -> Self {
+    pub(crate) fn new(log: &'a Bytes) -> Self {
         let mut chunks: BTreeMap<u32, VecDeque<&[u8]>> = BTreeMap::new();
-        file::chunks(log).for_each(|(writer, chunk)| chunks.entry(writer).or_default().push_back(chunk));
+        for (index, (writer, chunk)) in file::chunks(log).enumerate() {
+            chunks.entry(writer).or_default().push_back(chunk);
+            if index.is_multiple_of(CHUNKS_IN_MEMORY) {
+                log.passed(0..log.len());
+            }
+        }
         let streams =
             chunks.into_iter().map(|(writer, chunks)| Stream { writer, chunks, codec: Codec::START, next: None });
-        Self { streams: streams.collect(), order: BinaryHeap::new(), opened: 0 }
+        Self { log, records_read: 0, streams: streams.collect(), order: BinaryHeap::new(), opened: 0 }
     }
 
     /// The next record and its writer.
@@ -50,6 +62,10 @@ impl<'a> Merge<'a> {
         while let Some(stream) = self.streams.get_mut(self.opened) {
             self.order.extend(stream.advance()?.map(|stamp| Reverse((stamp, self.opened))));
             self.opened += 1;
+        }
+        self.records_read += 1;
+        if self.records_read.is_multiple_of(RECORDS_IN_MEMORY) {
+            self.log.passed(0..self.log.len());
         }
         let Some(mut first) = self.order.peek_mut() else { return Ok(None) };
         let stream = &mut self.streams[first.0.1];

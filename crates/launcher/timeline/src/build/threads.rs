@@ -295,10 +295,9 @@ impl<'a, 'g> Threads<'a, 'g> {
         let timeline = &self.graph.timeline;
         let mut last: BTreeMap<u32, (bool, u32)> = BTreeMap::new();
         for thread in self.by_index.values() {
-            let events = &timeline.track(thread.track).events;
-            let has_exited = events.iter().any(|&it| matches!(timeline.event(it).kind, Kind::Exit | Kind::Crash));
+            let track = timeline.track(thread.track);
             let found = last.entry(thread.group).or_default();
-            *found = events.last().map_or(*found, |&event| (has_exited, event).max(*found));
+            *found = track.events.last().map_or(*found, |event| (track.ends_process, event).max(*found));
         }
         let ended = self.replay.processes.iter().filter(|(_, process)| process.has_ended);
         ended.filter_map(|(index, process)| Some((process.pid.into(), last.get(&self.groups[index])?.1))).collect()

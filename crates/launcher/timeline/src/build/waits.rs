@@ -6,15 +6,17 @@
 use super::graph::Graph;
 use super::threads::Step;
 use crate::model::{Class, Event, Kind, NONE, Need, Span};
+use crate::paged::{Paged, stored};
 use relive_eventlog::{Op, flag};
 use rustc_hash::FxHashMap;
-use std::collections::VecDeque;
 
 #[derive(Default)]
 struct State {
     object: u32,
     /// The signals, wake-ups or posts, and for how many more waiters each is good.
-    wake_ups: VecDeque<(u32, u64)>,
+    wake_ups: Paged<(u32, u64)>,
+    /// How many posts of a semaphore have been used up.
+    used: usize,
     /// A semaphore's value, once an operation has completed.
     value: Option<u64>,
     /// A barrier's current generation, as an index into [`Waits::generations`].
@@ -22,15 +24,18 @@ struct State {
 }
 
 /// One cycle of a barrier.
+#[derive(Clone, Copy)]
 struct Generation {
     last_arrival: u32,
     missing: u64,
 }
 
+stored!(Generation { last_arrival: u32, missing: u64 });
+
 #[derive(Default)]
 pub(super) struct Waits {
     objects: FxHashMap<(Class, (u32, u64)), State>,
-    generations: Vec<Generation>,
+    generations: Paged<Generation>,
     /// By track: the first event that may end its wait.
     since: FxHashMap<u32, u32>,
     /// By track: the generation at which it has arrived.
@@ -60,8 +65,9 @@ fn find<'a>(
 impl State {
     /// Takes the first wake-up from the event `since` on.
     fn take_wake_up(&mut self, since: u32) -> Option<u32> {
-        let first = self.wake_ups.partition_point(|&(event, _)| event < since);
-        let (event, left) = self.wake_ups.range_mut(first..).find(|(_, left)| *left > 0)?;
+        let first = self.wake_ups.partition_point(|(event, _)| event < since);
+        let index = (first..self.wake_ups.len()).find(|&index| self.wake_ups.at(index).1 > 0)?;
+        let (event, left) = self.wake_ups.at_mut(index);
         *left -= 1;
         Some(*event)
     }
@@ -81,9 +87,9 @@ impl Waits {
             |kind, link, cost| graph.push(step.track, Event { cost, link, ..Event::new(kind, object, step.site) });
         let free = Span::default();
         match step.record.op {
-            Op::Signal => state.wake_ups.push_back((push(Kind::Signal, NONE, free), 1)),
-            Op::Broadcast => state.wake_ups.push_back((push(Kind::Signal, NONE, free), u64::MAX)),
-            Op::FutexWake => state.wake_ups.push_back((push(Kind::Signal, NONE, free), step.record.detail)),
+            Op::Signal => state.wake_ups.push((push(Kind::Signal, NONE, free), 1)),
+            Op::Broadcast => state.wake_ups.push((push(Kind::Signal, NONE, free), u64::MAX)),
+            Op::FutexWake => state.wake_ups.push((push(Kind::Signal, NONE, free), step.record.detail)),
             Op::ConditionWait | Op::FutexWait if step.has(flag::NOT_WOKEN) => {
                 let kind = if step.value() > 0 || step.has(flag::MAY_FAIL) { Kind::Timeout } else { Kind::Wait };
                 push(kind, NONE, Span::of_nanoseconds(step.value()));
@@ -93,28 +99,33 @@ impl Waits {
                 push(Kind::Wait, woken_by.unwrap_or(NONE), free);
             }
             Op::Post => {
-                state.wake_ups.push_back((push(Kind::Post, NONE, free), 1));
+                state.wake_ups.push((push(Kind::Post, NONE, free), 1));
                 state.value = Some(step.value() + 1);
             }
             Op::SemaphoreWait => {
                 // The initial value is used up first, and then the posts in their order.
                 let used = state.wake_ups.len().saturating_sub(step.value() as usize);
-                push(Kind::Wait, state.wake_ups.drain(..used).next_back().map_or(NONE, |(post, _)| post), free);
+                push(
+                    Kind::Wait,
+                    state.wake_ups.range(state.used..used).next_back().map_or(NONE, |(post, _)| post),
+                    free,
+                );
+                state.used = state.used.max(used);
                 state.value = Some(step.value());
             }
             Op::Arrive => {
-                let open = state.generation.filter(|&index| self.generations[index].missing > 0);
+                let open = state.generation.filter(|&index| self.generations.at(index).missing > 0);
                 let index = *state.generation.insert(open.unwrap_or_else(|| {
                     self.generations.push(Generation { last_arrival: NONE, missing: step.record.detail.max(1) });
                     self.generations.len() - 1
                 }));
-                let generation = &mut self.generations[index];
+                let generation = self.generations.at_mut(index);
                 generation.last_arrival = push(Kind::Arrive, generation.last_arrival, free);
                 generation.missing -= 1;
                 self.arrived_at.insert(step.track, index);
             }
             _ => {
-                let generation = self.arrived_at.get(&step.track).map(|&index| &self.generations[index]);
+                let generation = self.arrived_at.get(&step.track).map(|&index| self.generations.at(index));
                 push(Kind::Depart, generation.map_or(NONE, |generation| generation.last_arrival), free);
             }
         }
@@ -139,7 +150,7 @@ impl Waits {
         let state = find(&mut self.objects, graph, step);
         let is_over = match step.record.op {
             Op::SemaphoreWait => state.value.unwrap_or(step.value()) > 0,
-            Op::Depart => self.arrived_at.get(&step.track).is_none_or(|&index| self.generations[index].missing == 0),
+            Op::Depart => self.arrived_at.get(&step.track).is_none_or(|&index| self.generations.at(index).missing == 0),
             _ => self.since.get(&step.track).and_then(|&since| state.take_wake_up(since)).is_some(),
         };
         let is_shared = step.is_shared() || step.record.op == Op::FutexWait && !step.has(flag::PRIVATE);

@@ -60,11 +60,12 @@ pub(super) fn of(timeline: &Timeline, changes: &[Change]) -> Result<Scales, Unkn
             }
             Change::Object(wanted, factor) => (wanted, factor),
         };
-        let named: Vec<u32> = candidates().filter(|&object| is_named(timeline.object_name(object), wanted)).collect();
+        let named: Vec<u32> = candidates().filter(|&object| is_named(&timeline.object_name(object), wanted)).collect();
         if named.is_empty() {
             let mut seen = BTreeSet::new();
-            let stems = candidates().filter_map(|object| timeline.object_name(object).split('[').next());
-            let listed: Vec<&str> = stems.filter(|stem| seen.insert(*stem)).take(LISTED_MAX).collect();
+            let stems =
+                candidates().filter_map(|object| timeline.object_name(object).split('[').next().map(str::to_owned));
+            let listed: Vec<String> = stems.filter(|stem| seen.insert(stem.clone())).take(LISTED_MAX).collect();
             let known = if listed.is_empty() { "it has none".to_owned() } else { format!("try {}", listed.join(", ")) };
             return Err(UnknownObject { name: printable(wanted.clone()), known });
         }

@@ -29,7 +29,7 @@ pub(crate) fn stuck(timeline: &Timeline, count: usize) -> Vec<Stuck> {
         let place = waiter.logical.and(blocked.stack.0.first());
         let place = place.map(|frame| format!(" at {}", relive_debuginfo::frames::describe(frame)));
         Some(Stuck {
-            event: *timeline.track(track).events.last()?,
+            event: timeline.track(track).events.last()?,
             is_native: waiter.logical.is_none(),
             text: format!("{} {}{}", blocked.thread, blocked.description, place.unwrap_or_default()),
             awaited: waiters.awaited(index).and_then(|other| waiters.all[other].track),
@@ -119,14 +119,14 @@ impl Waiters<'_> {
         }
         let track = self.all[index].track?;
         let stack =
-            timeline.track(track).events.iter().rev().map(|&it| Stack::of(timeline, it)).find(|it| !it.0.is_empty());
+            timeline.track(track).events.iter().rev().map(|it| Stack::of(timeline, it)).find(|it| !it.0.is_empty());
         Some(Running { thread: timeline.track_name(track), process, stack: stack.unwrap_or_default() })
     }
 }
 
 /// Describes a track that is blocked with `need`.
 fn of_track(timeline: &Timeline, track: u32, need: &Need, is_deadlocked: bool) -> Blocked {
-    let event = *timeline.track(track).events.last().expect("a blocked track ends with its request");
+    let event = timeline.track(track).events.last().expect("a blocked track ends with its request");
     let holder = |&event: &u32| {
         let track = timeline.event(event).track;
         let has_ended = timeline.track(track).fate == Fate::Finished;

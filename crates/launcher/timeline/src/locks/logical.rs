@@ -49,9 +49,9 @@ impl Timeline {
     }
 
     /// The object on which `track` is blocked.
-    pub(super) fn awaited_object(&self, track: u32) -> Option<&Object> {
+    pub(super) fn awaited_object(&self, track: u32) -> Option<Object> {
         let Fate::Blocked(_) = self.track(track).fate else { return None };
-        self.objects.get(self.event(*self.track(track).events.last()?).object as usize)
+        self.objects.get(self.event(self.track(track).events.last()?).object as usize)
     }
 
     fn awaited(&self, track: u32) -> Option<(String, Awaited)> {

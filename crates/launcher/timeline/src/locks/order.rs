@@ -5,8 +5,8 @@
 //! deadlock if another run gives them to different threads, as a pool of workers may.
 
 use super::{Inversion, Nesting, Object, Stack};
-use crate::holds::Holds;
-use crate::model::{Kind, Timeline};
+use crate::holds::{Hold, Holds};
+use crate::model::{Event, Kind, Timeline};
 use rustc_hash::FxHashMap;
 use std::collections::BTreeSet;
 
@@ -27,8 +27,8 @@ type Held = (u32, bool);
 struct Witness {
     track: u32,
     /// The two lock events.
-    outer: u32,
-    inner: u32,
+    outer: Hold,
+    inner: Hold,
     all_held: Vec<Held>,
 }
 
@@ -38,66 +38,69 @@ pub(super) struct Found {
     pub(super) is_exhaustive: bool,
 }
 
-fn held(timeline: &Timeline, event: u32) -> Held {
-    (timeline.event(event).object, timeline.event(event).kind == Kind::ReadLock)
+fn held(hold: Hold) -> Held {
+    (hold.object, hold.kind == Kind::ReadLock)
 }
 
 fn excludes(one: Held, other: Held) -> bool {
     one.0 == other.0 && !(one.1 && other.1)
 }
 
-/// The witnesses of each pair of an outer and an inner lock.
+/// The witnesses of each pair of an outer and an inner lock, by ascending track.
 fn nestings(timeline: &Timeline) -> FxHashMap<(u32, u32), Vec<Witness>> {
     let mut all: FxHashMap<(u32, u32), Vec<Witness>> = FxHashMap::default();
-    let (mut outers, mut all_held) = (Vec::new(), Vec::new());
-    for (track, events) in (0..).zip(timeline.tracks.iter().map(|track| &track.events)) {
-        let mut holds = Holds::default();
-        for &inner in events {
-            let event = timeline.event(inner);
-            if event.kind.takes() && !event.may_fail && !holds.0.is_empty() {
-                let (old, new) = holds.0.split_at((HELD_MAX / 2).min(holds.0.len()));
-                outers.clear();
-                outers.extend(old.iter().chain(new.iter().rev().take(HELD_MAX / 2)));
-                all_held.clear();
-                all_held.extend(outers.iter().map(|&outer| held(timeline, outer)));
-                for &outer in &outers {
-                    let known = all.entry((timeline.event(outer).object, event.object)).or_default();
-                    let own = known.iter().rev().take_while(|it| it.track == track);
-                    let is_same = |it: &Witness| it.all_held == all_held && timeline.event(it.inner).kind == event.kind;
-                    if known.len() < WITNESSES_MAX
-                        && own.clone().count() < WITNESSES_OF_THREAD_MAX
-                        && !own.clone().any(is_same)
-                    {
-                        known.push(Witness { track, outer, inner, all_held: all_held.clone() });
-                    }
+    let mut outers: Vec<Hold> = Vec::new();
+    let mut all_held = Vec::new();
+    let mut holds_of_tracks = vec![Holds::default(); timeline.tracks.len()];
+    for (event, Event { track, object, site, kind, may_fail, .. }) in (0..).zip(timeline.events.iter()) {
+        let holds = &mut holds_of_tracks[track as usize];
+        if kind.takes() && !may_fail && !holds.0.is_empty() {
+            let (old, new) = holds.0.split_at((HELD_MAX / 2).min(holds.0.len()));
+            outers.clear();
+            outers.extend(old.iter().chain(new.iter().rev().take(HELD_MAX / 2)));
+            all_held.clear();
+            all_held.extend(outers.iter().copied().map(held));
+            for &outer in &outers {
+                let known = all.entry((outer.object, object)).or_default();
+                let end = known.partition_point(|it| it.track <= track);
+                let own = &known[known.partition_point(|it| it.track < track)..end];
+                let is_same = |it: &Witness| it.all_held == all_held && it.inner.kind == kind;
+                if end < WITNESSES_MAX && own.len() < WITNESSES_OF_THREAD_MAX && !own.iter().any(is_same) {
+                    let inner = Hold { event, object, site, kind };
+                    known.truncate(WITNESSES_MAX - 1);
+                    // Most pairs have one witness.
+                    known.reserve_exact(1);
+                    known.insert(end, Witness { track, outer, inner, all_held: all_held.clone() });
                 }
             }
-            holds.apply(timeline, inner);
         }
+        holds.apply(timeline, event);
     }
     all
 }
 
 /// The pairs that may lie on a cycle, sorted. Where the program keeps one lock order, none is left.
-fn on_cycles(pairs: impl Iterator<Item = (u32, u32)>, objects: usize) -> Vec<(u32, u32)> {
+fn on_cycles(pairs: impl Iterator<Item = (u32, u32)>) -> Vec<(u32, u32)> {
     let mut pairs: Vec<(u32, u32)> = pairs.collect();
     for _direction in 0..2 {
         for pair in &mut pairs {
             *pair = (pair.1, pair.0);
         }
         pairs.sort_unstable();
-        let mut incoming = vec![0u32; objects];
+        let mut incoming: FxHashMap<u32, u32> = FxHashMap::default();
         for pair in &pairs {
-            incoming[pair.1 as usize] += 1;
+            *incoming.entry(pair.1).or_default() += 1;
         }
-        let mut sources: Vec<u32> = (0..objects as u32).filter(|&object| incoming[object as usize] == 0).collect();
+        let mut sources: Vec<u32> = pairs.iter().map(|pair| pair.0).filter(|it| !incoming.contains_key(it)).collect();
+        sources.dedup();
         while let Some(source) = sources.pop() {
             for &(_, to) in starting_at(&pairs, source) {
-                incoming[to as usize] -= 1;
-                sources.extend((incoming[to as usize] == 0).then_some(to));
+                let count = incoming.entry(to).or_default();
+                *count -= 1;
+                sources.extend((*count == 0).then_some(to));
             }
         }
-        pairs.retain(|pair| incoming[pair.0 as usize] > 0);
+        pairs.retain(|pair| incoming.get(&pair.0).is_some_and(|&count| count > 0));
     }
     pairs
 }
@@ -138,8 +141,8 @@ impl<'a> Search<'a> {
 
     /// Extends the path, which has reached the lock `at`, towards `first`, the smallest lock of its cycle.
     fn extend(&mut self, first: u32, at: u32, length_max: usize) {
-        let (timeline, witnesses) = (self.timeline, self.witnesses);
-        let waits_for = |one: &Witness, next: &Witness| excludes(held(timeline, one.inner), held(timeline, next.outer));
+        let witnesses = self.witnesses;
+        let waits_for = |one: &Witness, next: &Witness| excludes(held(one.inner), held(next.outer));
         for pair in starting_at(self.pairs, at).iter().filter(|pair| pair.1 >= first) {
             for witness in &witnesses[pair] {
                 self.steps += 1;
@@ -169,14 +172,14 @@ impl<'a> Search<'a> {
 
     fn report(&mut self) {
         let timeline = self.timeline;
-        let place = |event| timeline.names.place_index(timeline.event(event).site);
+        let place = |hold: Hold| timeline.names.place_index(hold.site);
         if self.seen.insert(self.path.iter().map(|it| (place(it.outer), place(it.inner))).collect()) {
             let nesting = |it: &&'a Witness| Nesting {
                 thread: timeline.track_name(it.track),
-                holds: Object::of(timeline, timeline.event(it.outer).object),
-                held_since: Stack::of(timeline, it.outer),
-                takes: Object::of(timeline, timeline.event(it.inner).object),
-                stack: Stack::of(timeline, it.inner),
+                holds: Object::of(timeline, it.outer.object),
+                held_since: Stack::of(timeline, it.outer.event),
+                takes: Object::of(timeline, it.inner.object),
+                stack: Stack::of(timeline, it.inner.event),
             };
             self.found.push(Inversion { steps: self.path.iter().map(nesting).collect() });
         }
@@ -185,7 +188,7 @@ impl<'a> Search<'a> {
 
 pub(super) fn inversions(timeline: &Timeline) -> Found {
     let witnesses = &nestings(timeline);
-    let pairs = &on_cycles(witnesses.keys().copied(), timeline.objects.len());
+    let pairs = &on_cycles(witnesses.keys().copied());
     let (path, seen, found) = Default::default();
     let mut search = Search { timeline, witnesses, pairs, path, steps: 0, shares_threads: false, seen, found };
     let (inversions, is_exhaustive) = search.run();

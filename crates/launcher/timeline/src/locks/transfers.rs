@@ -29,7 +29,7 @@ pub(super) fn of(timeline: &Timeline, is_send: bool) -> Vec<Transfer> {
     let describe = |equal: &[model::Transfer]| {
         let model::Transfer { source, destination, tag, communicator, size, function, site, .. } = equal[0];
         Transfer {
-            function: timeline.object_name(function).to_owned(),
+            function: timeline.object_name(function),
             source,
             destination,
             tag,

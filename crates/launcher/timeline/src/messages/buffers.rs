@@ -44,7 +44,7 @@ impl Buffers {
     ///
     /// # Errors
     /// [`BuildError::Damaged`].
-    pub fn read(log: &[u8]) -> Result<Self, BuildError> {
+    pub fn read(log: &relive_spool::Bytes) -> Result<Self, BuildError> {
         let mut buffers = Self::default();
         let mut records = Merge::new(log);
         while let Some((_, mut record)) = records.next()? {

@@ -49,7 +49,7 @@ impl<'a> Tracks<'a> {
     ) -> Self {
         let (end, total) = (end_of_picture(schedule), timeline.events.len());
         let before = |time: u64| -> usize {
-            timeline.tracks.iter().map(|track| track.events.partition_point(|&it| schedule.end(it) < time)).sum()
+            timeline.tracks.iter().map(|track| track.events.partition_point(|it| schedule.end(it) < time)).sum()
         };
         let window = (total > DETAILED_MAX).then(|| {
             let latest = first_time(0, end, |time| total - before(time) <= DETAILED_MAX);
@@ -66,21 +66,21 @@ impl<'a> Tracks<'a> {
         let (track, schedule) = (self.timeline.track(index), self.schedule);
         let [from, to] = self.window.unwrap_or([0, u64::MAX]);
         let first =
-            track.events.partition_point(|&event| schedule.end(event) < from).min(track.events.len().saturating_sub(1));
+            track.events.partition_point(|event| schedule.end(event) < from).min(track.events.len().saturating_sub(1));
         // The event after the window has the slices at its end.
-        let last = (track.events.partition_point(|&event| schedule.end(event) < to) + 1).min(track.events.len());
-        let start = first.checked_sub(1).map_or(0, |previous| schedule.end(track.events[previous]));
-        let bins = if self.window.is_some() { self.bins(&track.events) } else { Vec::new() };
-        let events = self.events(&track.events[first..last], start);
+        let last = (track.events.partition_point(|event| schedule.end(event) < to) + 1).min(track.events.len());
+        let start = first.checked_sub(1).map_or(0, |previous| schedule.end(track.events.at(previous)));
+        let bins = if self.window.is_some() { self.bins(track.events.iter()) } else { Vec::new() };
+        let events = self.events(track.events.range(first..last), start);
         json!({ "name": track.name, "group": track.group, "start": start, "events": events, "bins": bins })
     }
 
     /// For each event: the time running, idle, waiting and in a call; its kind, object and place; what of it is on the
     /// critical path; the track of its cause, and how long before this event's end that ended.
-    fn events(&mut self, events: &[u32], mut time: u64) -> Vec<i64> {
+    fn events(&mut self, events: impl Iterator<Item = u32>, mut time: u64) -> Vec<i64> {
         let (timeline, schedule) = (self.timeline, self.schedule);
         let mut numbers = Vec::new();
-        for &index in events {
+        for index in events {
             let (event, mut durations) = (timeline.event(index), [0; 4]);
             for (state, end) in parts(timeline, schedule, index) {
                 let position = state.map_or(1, |state| [0, 2, 3][state as usize]);
@@ -102,7 +102,7 @@ impl<'a> Tracks<'a> {
 
     /// For each bin: the percentage of it spent running, waiting, in calls and on the critical path, and the object of
     /// its longest wait or call.
-    fn bins(&mut self, events: &[u32]) -> Vec<i64> {
+    fn bins(&mut self, events: impl Iterator<Item = u32>) -> Vec<i64> {
         let (timeline, schedule, width) = (self.timeline, self.schedule, self.bin_width);
         let mut bins =
             vec![Bin { nanoseconds: [0; 4], longest: (0, NONE) }; (end_of_picture(schedule) / width + 1) as usize];
@@ -117,7 +117,7 @@ impl<'a> Tracks<'a> {
             }
         };
         let mut time = 0;
-        for &index in events {
+        for index in events {
             match (self.on_path[index as usize], schedule.cause(timeline, index)) {
                 (OnPath::Whole, _) => add(time, schedule.end(index), CRITICAL, NONE),
                 (OnPath::FromCause, Some(cause)) => add(schedule.end(cause), schedule.end(index), CRITICAL, NONE),

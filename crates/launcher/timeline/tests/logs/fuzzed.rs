@@ -8,17 +8,17 @@ use relive_timeline::{Scales, Schedule, Timeline, critical_path, locks, page};
 
 /// A replay of one process whose threads have these records. A tick is a nanosecond.
 pub(crate) fn replay(streams: &[&[u8]], rank: Option<u32>) -> Replay {
-    let mut replay =
-        Replay { log: file::header(1_000_000).to_vec(), rank, clock: Some("host".to_owned()), ..Replay::default() };
+    let mut replay = Replay { rank, clock: Some("host".to_owned()), ..Replay::default() };
+    let mut log = file::header(1_000_000).to_vec();
     replay.processes.insert(0, Process::default());
     for (index, stream) in (0u32..).zip(streams) {
         let bytes = (CHUNK_HEADER_BYTES + stream.len()).next_multiple_of(PAGE);
-        let end = replay.log.len() + bytes;
-        replay.log.extend([index, bytes as u32].into_iter().flat_map(u32::to_le_bytes).chain(stream.iter().copied()));
-        replay.log.resize(end, 0);
+        let end = log.len() + bytes;
+        log.extend([index, bytes as u32].into_iter().flat_map(u32::to_le_bytes).chain(stream.iter().copied()));
+        log.resize(end, 0);
         replay.threads.insert(index, Thread { name: index.to_string(), ..Thread::default() });
     }
-    replay
+    Replay { log: log.into(), ..replay }
 }
 
 /// Makes every report. No arrow may point backwards, the slices of a track must follow each other, and the steps of the
