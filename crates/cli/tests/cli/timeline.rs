@@ -5,6 +5,8 @@ mod deadlocks;
 mod exports;
 mod hangs;
 mod jobs;
+mod memory;
+mod origins;
 mod page;
 mod random;
 mod runtimes;

@@ -65,8 +65,9 @@ pub fn is_dependency(frame: &Frame) -> bool {
 /// Cargo has a crate in `registry/src/INDEX/NAME-VERSION`, or in `vendor/NAME` with or without the version.
 fn is_of_fetched_crate(file: &str, function: &str) -> bool {
     let is_in_registry = folder_after(file, "/registry/src/", 1).is_some_and(|it| before_version(it, "-").is_some());
-    let vendored = folder_after(file, "/vendor/", 0).map(|folder| before_version(folder, "-").unwrap_or(folder));
-    is_in_registry || vendored.is_some_and(|name| function.contains(&(name.replace('-', "_") + "::")))
+    let vendored = folder_after(file, "/vendor/", 0).filter(|_| folder_after(file, "/vendor/", 1) == Some("src"));
+    let name = vendored.map(|folder| before_version(folder, "-").unwrap_or(folder));
+    is_in_registry || name.is_some_and(|name| function.contains(&(name.replace('-', "_") + "::")))
 }
 
 /// Go has a module in `PATH@VERSION`, in any cache and also with `-trimpath`, or in `vendor/HOST`. No module can import
@@ -102,7 +103,7 @@ mod tests {
         user work /usr/src/app-1.2/work.cc /usr/local/lib/libapp.so
         user work /usr/src/app/work.py
         user registry::add /usr/src/app/registry/src/index/disk/mod.rs
-        user shop::vendor::orders::add /usr/src/app/src/vendor/orders.rs
+        user shop::vendor::orders::add /usr/src/app/src/vendor/orders/mod.rs
         user example.com/app/pkg/mod.Add /usr/src/app/pkg/mod/add.go
         user example.com/app.Add /home/vendor/app@v2/add.go
         user main.main /go/pkg/mod/example.com/tool@v1.0.0/main.go
