@@ -59,10 +59,12 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// The process and the ticket of each thread run of the failing run that ends with buffered stores.
+    /// The process and the ticket of each thread run of the failing run that ends with buffered stores. There
+    /// are none unless a trial has shown that the failure needs them.
     #[must_use]
     pub fn buffering_runs(&self) -> Vec<(u32, u64)> {
-        self.failing.thread_runs.iter().filter(|it| it.window.is_some()).map(|it| (it.process, it.ticket)).collect()
+        let needed = self.failing.thread_runs.iter().filter(|it| self.needs_buffering && it.window.is_some());
+        needed.map(|it| (it.process, it.ticket)).collect()
     }
 
     /// The number of preemptions in the failing run.

@@ -126,3 +126,17 @@ fn an_interruption_at_any_trial_ends_the_shrinking() {
         assert!(matches!(shrink_with(&log, fails), Err(Stop::Interrupted(2))), "trial {last}");
     }
 }
+
+#[test]
+fn buffered_stores_are_named_only_if_a_trial_has_needed_them() {
+    let log = failing_logs(breaks_atomicity).next().unwrap();
+    let Ok(Shrunk::Pair(mut pair)) = shrink_with(&log, |_, times| Ok(breaks_atomicity(times))) else {
+        panic!("no pair")
+    };
+    // A window is left like this if the time is up before it has been tried.
+    std::rc::Rc::get_mut(&mut pair.failing).unwrap().thread_runs[1].window =
+        Some(relive_trace::script::Window::default());
+    assert_eq!(pair.buffering_runs(), []);
+    pair.needs_buffering = true;
+    assert_eq!(pair.buffering_runs().len(), 1);
+}
