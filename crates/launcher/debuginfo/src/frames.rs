@@ -1,9 +1,11 @@
 //! Formats frames with short names and paths, and distinguishes the program's frames from those of system libraries.
 //! The text report, SARIF, suppressions and grouping all use these rules.
 
+mod machines;
 mod origin;
 
 use crate::names::{Frame, base_name};
+pub use machines::VirtualMachine;
 pub use origin::{is_dependency, is_system, is_system_module};
 
 /// Where the name of a lock ends and its private members begin, in glibc, libstdc++, libc++ and Rust's std.

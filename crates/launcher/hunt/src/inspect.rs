@@ -5,18 +5,24 @@ use super::shrink::Pair;
 use super::visit;
 use relive_analyses::logical::LogicalError;
 use relive_analyses::timeline::{collect_events, decisive_switch, logged_replay};
+use relive_analyses::why::Scene;
+use relive_debuginfo::frames::is_system;
 use relive_languages::Language;
 use relive_processes::launch::Runtime;
 use relive_session::replay::{Allow, Ending, Inspection, ReplayError, Replayer};
 use relive_store::event_log::EventLogs;
-use relive_timeline::BuildError;
-use relive_timeline::interleaving::{self, Comparison, Scope, Steps};
+use relive_timeline::interleaving::{self, Comparison, Row, Scope, Steps};
+use relive_timeline::source::Mark;
+use relive_timeline::{BuildError, printable};
 use relive_trace::control::scheduler::{INSPECTED_RANGES, INSPECTED_SWITCHES};
 use relive_trace::script::ThreadRun;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Instant;
+
+/// The most goroutines that a table without any other line has. The newest are shown.
+const GOROUTINES_MAX: usize = 4;
 
 /// Why two runs could not be compared.
 #[derive(Debug, thiserror::Error)]
@@ -71,25 +77,133 @@ fn inspections(pair: &Pair) -> ([Inspection; 2], usize) {
     (both, before.len())
 }
 
-fn steps(
-    trace: &Path,
-    runtime: &Runtime,
-    inspection: Inspection,
+/// The failing and the passing trace of a pair, and what to inspect in them.
+struct Traces<'a> {
+    pair: &'a Pair,
+    folders: [&'a Path; 2],
+    runtime: &'a Runtime,
     deadline: Option<Instant>,
-) -> Result<Steps, InspectError> {
-    let mut replayer = Replayer::open(trace, runtime, Allow::default())?;
-    if let Some(deadline) = deadline {
-        replayer = replayer.until(deadline);
+    inspections: [Inspection; 2],
+    decisive: usize,
+}
+
+impl Traces<'_> {
+    fn open(&self, run: usize) -> Result<Replayer, ReplayError> {
+        Replayer::open(self.folders[run], self.runtime, Allow::default())
     }
-    let logs = EventLogs::create(trace)?;
-    let process = inspection.process;
-    replayer.instrument_mut().inspection = Some(inspection);
-    let ending = collect_events(&mut replayer, &logs)?;
-    if !matches!(ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_)) {
-        log::debug!("the replay of {} with an inspection has ended: {ending:?}", trace.display());
-        return Err(InspectError::Unfinished);
+
+    /// The accesses to `ranges` with their stacks or, if there are no ranges, all accesses without.
+    fn steps(&self, run: usize, ranges: &[Range<u64>]) -> Result<Steps, InspectError> {
+        let trace = self.folders[run];
+        let mut replayer = self.open(run)?;
+        if let Some(deadline) = self.deadline {
+            replayer = replayer.until(deadline);
+        }
+        let logs = EventLogs::create(trace)?;
+        replayer.instrument_mut().inspection =
+            Some(Inspection { ranges: ranges.to_vec(), ..self.inspections[run].clone() });
+        let ending = collect_events(&mut replayer, &logs)?;
+        if !matches!(ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_)) {
+            log::debug!("the replay of {} with an inspection has ended: {ending:?}", trace.display());
+            return Err(InspectError::Unfinished);
+        }
+        Ok(Steps::read(&logged_replay(&replayer, &logs, None)?, self.inspections[run].process)?)
     }
-    Ok(Steps::read(&logged_replay(&replayer, &logs, None)?, process)?)
+
+    /// `None` if Python's lines are the same in both runs. The cause then lies in native code.
+    fn by_lines(&self) -> Result<Option<Comparison>, InspectError> {
+        let lines = |run: usize| {
+            let [ticket, ticks, ..] = self.inspections[run].switches[self.decisive];
+            unless_unknown(visit::lines(self.open(run)?, self.inspections[run].process, ticket, ticks))
+        };
+        Ok(Comparison::of_lines(&[lines(0)?, lines(1)?]))
+    }
+
+    fn by_accesses(
+        &self,
+        failing: Steps,
+        language: Option<Language>,
+    ) -> Result<(Comparison, Option<Mark>), InspectError> {
+        let is_go = language == Some(Language::Go);
+        let mut runs = [failing, self.steps(1, &[])?];
+        let scopes = if is_go { &[Scope::Data, Scope::Synchronisation][..] } else { &[] };
+        let scope = scopes.iter().copied().find(|&scope| interleaving::by_goroutines(&mut runs, scope));
+        let ranges = interleaving::contested(&runs, if scope.is_some() { 0 } else { self.decisive }, INSPECTED_RANGES);
+        if !ranges.is_empty() {
+            runs = [self.steps(0, &ranges)?, self.steps(1, &ranges)?];
+        }
+        let is_by_goroutines = scope.is_some_and(|scope| interleaving::by_goroutines(&mut runs, scope));
+        let decisive = if is_by_goroutines { 0 } else { self.decisive };
+        let mut comparison = Comparison::of(&runs, decisive);
+        if is_go {
+            self.place_in_goroutines(&mut comparison)?;
+        } else if runs[0].has_virtual_machine {
+            comparison = self.outside_virtual_machine(&runs, language, comparison)?;
+        }
+        let mark = comparison.mark(&runs[0], decisive);
+        Ok((comparison, mark))
+    }
+
+    /// The process at the decisive switch, in the run that has a preemption there.
+    fn scene(&self) -> Result<Option<Scene>, InspectError> {
+        let ends = [&self.pair.failing, &self.pair.passing].map(|trial| &trial.thread_runs[self.pair.last_common]);
+        let run = usize::from(ends[0].preemption.is_none());
+        Ok(visit::preemption(self.open(run)?, ends[run]))
+    }
+
+    fn place_in_goroutines(&self, comparison: &mut Comparison) -> Result<(), InspectError> {
+        for (run, rows) in [&mut comparison.failing, &mut comparison.passing].into_iter().enumerate() {
+            unless_unknown(visit::name_threads(self.open(run)?, self.inspections[run].process, rows))?;
+        }
+        if comparison.keep_placed() {
+            return Ok(());
+        }
+        // Only Go's scheduler differs near the switch, so the table says where the goroutines were then.
+        let goroutines = self.scene()?.map(|scene| scene.goroutines).unwrap_or_default();
+        if goroutines.is_empty() {
+            *comparison = Comparison::default();
+        }
+        for (name, frame) in goroutines.into_iter().rev().take(GOROUTINES_MAX) {
+            let mut row = Row::new("", "is here", vec![frame]);
+            row.logical_thread = name;
+            comparison.failing.insert(0, row.clone());
+            comparison.passing.insert(0, row);
+        }
+        Ok(())
+    }
+
+    /// The steps in the user's native code; or else the interpreted line of the switch; or else the system calls near it.
+    fn outside_virtual_machine(
+        &self,
+        runs: &[Steps; 2],
+        language: Option<Language>,
+        mut native: Comparison,
+    ) -> Result<Comparison, InspectError> {
+        let is_java = language == Some(Language::Java);
+        // Java has many native libraries of its own.
+        if native.keep_placed() && (!is_java || native.failing.iter().any(|row| row.place.source.is_some())) {
+            return Ok(native);
+        }
+        if (is_java || language == Some(Language::Python))
+            && let Some(Scene { site, .. }) = self.scene()?
+            && site.place.line.is_some()
+            && (is_java || !is_system(&site.place))
+        {
+            for rows in [&mut native.failing, &mut native.passing] {
+                rows.retain(|row| row.is_decisive && row.thread == site.thread);
+                for row in rows {
+                    row.logical_thread = printable(site.logical_thread.clone());
+                    row.move_to(vec![site.place.clone()]);
+                }
+            }
+            return Ok(native);
+        }
+        let Some(mut calls) = Comparison::of_calls(runs, self.decisive) else { return Ok(Comparison::default()) };
+        for (run, rows) in [&mut calls.failing, &mut calls.passing].into_iter().enumerate() {
+            unless_unknown(visit::name_files(self.open(run)?, self.inspections[run].process, runs[run].calls(), rows))?;
+        }
+        Ok(calls)
+    }
 }
 
 /// A runtime that relive does not know keeps its native steps. The report of the cause says so.
@@ -112,46 +226,20 @@ pub fn compare(
     deadline: Option<Instant>,
 ) -> Result<Comparison, InspectError> {
     let (inspections, decisive) = inspections(pair);
-    let replay_both = |ranges: &[Range<u64>]| -> Result<[Steps; 2], InspectError> {
-        let replay = |run: usize| {
-            steps(traces[run], runtime, Inspection { ranges: ranges.to_vec(), ..inspections[run].clone() }, deadline)
-        };
-        Ok([replay(0)?, replay(1)?])
+    let traces = Traces { pair, folders: traces, runtime, deadline, inspections, decisive };
+    let failing = traces.steps(0, &[])?;
+    let language = failing.language();
+    let by_lines = if language == Some(Language::Python) { traces.by_lines()? } else { None };
+    let (mut comparison, mark) = match by_lines {
+        Some(comparison) => {
+            let mark = comparison.mark(&failing, decisive);
+            (comparison, mark)
+        }
+        None => traces.by_accesses(failing, language)?,
     };
-    let mut runs = replay_both(&[])?;
-    let language = runs[0].language();
-    let open = |run: usize| Replayer::open(traces[run], runtime, Allow::default());
-    let scopes = if language == Some(Language::Go) { &[Scope::Data, Scope::Synchronisation][..] } else { &[] };
-    let scope = scopes.iter().copied().find(|&scope| interleaving::by_goroutines(&mut runs, scope));
-    let ranges = interleaving::contested(&runs, if scope.is_some() { 0 } else { decisive }, INSPECTED_RANGES);
-    if !ranges.is_empty() {
-        runs = replay_both(&ranges)?;
+    if let Some(mark) = mark {
+        decisive_switch::save(traces.folders[0], &mark)?;
     }
-    let is_by_goroutines = scope.is_some_and(|scope| interleaving::by_goroutines(&mut runs, scope));
-    let mut comparison = Comparison::of(&runs, if is_by_goroutines { 0 } else { decisive });
-    if language == Some(Language::Go) {
-        unless_unknown(visit::name_threads(open(0)?, inspections[0].process, &mut comparison.failing))?;
-        unless_unknown(visit::name_threads(open(1)?, inspections[1].process, &mut comparison.passing))?;
-    } else if language == Some(Language::Python) {
-        let lines = |run: usize| {
-            let [ticket, ticks, ..] = inspections[run].switches[decisive];
-            unless_unknown(visit::lines(open(run)?, inspections[run].process, ticket, ticks))
-        };
-        // If the lines are the same, the cause lies in native code.
-        if let Some(of_lines) = Comparison::of_lines(&[lines(0)?, lines(1)?]) {
-            comparison = Comparison { mark: comparison.mark, ..of_lines };
-        }
-    } else if language == Some(Language::Java) && comparison.failing.iter().all(|row| row.source.is_none()) {
-        // Steps inside the virtual machine mean nothing to its user.
-        comparison.failing.retain(|row| row.is_decisive);
-        comparison.passing.retain(|row| row.is_decisive);
-        let site = visit::preemption(open(0)?, &pair.failing.thread_runs[pair.last_common]);
-        for rows in [&mut comparison.failing, &mut comparison.passing] {
-            visit::place_at(rows, site.as_ref());
-        }
-    }
-    if let Some(mark) = &comparison.mark {
-        decisive_switch::save(traces[0], mark)?;
-    }
+    comparison.add_callers();
     Ok(comparison)
 }

@@ -2,12 +2,18 @@
 //!
 //! Accesses under locks count like any others, because many such bugs have no data race.
 
+mod callers;
+mod calls;
 mod goroutines;
 mod lines;
 mod steps;
+mod swaps;
+mod table;
 mod windows;
 
 use crate::source::Mark;
+use crate::text::printable;
+pub use calls::Call;
 pub use goroutines::Scope;
 pub use lines::Line;
 use relive_debuginfo::frames::{short_location, source_line};
@@ -26,6 +32,30 @@ const ROWS_MAX: [usize; 2] = [12, 8];
 /// The most conflicts on each side of a switch that are shown.
 const CONFLICTS_MAX: usize = 3;
 
+/// The line of a step, or of one of its callers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Place {
+    /// `file:line`, or a module and an offset.
+    pub location: String,
+    /// The path of the source file.
+    pub file: Option<String>,
+    /// The line's number.
+    pub line: Option<u32>,
+    /// The line's text.
+    pub source: Option<String>,
+}
+
+impl Place {
+    fn of(frame: &Frame) -> Self {
+        Self {
+            location: printable(short_location(frame)),
+            file: frame.file.clone().map(printable),
+            line: frame.line,
+            source: source_line(frame).map(printable),
+        }
+    }
+}
+
 /// One step of a thread.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Row {
@@ -42,14 +72,20 @@ pub struct Row {
     pub variable: Option<String>,
     /// The value that it reads.
     pub value: Option<String>,
-    /// `file:line`, or a module and an offset.
-    pub location: String,
-    /// The path of the source file.
-    pub file: Option<String>,
-    /// The line's number.
-    pub line: Option<u32>,
-    /// The line's text.
-    pub source: Option<String>,
+    /// Where it does that.
+    #[serde(flatten)]
+    pub place: Place,
+    /// The lines further out that matter too.
+    pub callers: Vec<Place>,
+    /// The frames of the user's code, from that place outwards.
+    #[serde(skip)]
+    stack: Vec<Frame>,
+    /// The memory that it works on, or 0.
+    #[serde(skip)]
+    address: u64,
+    /// Its index in [`Steps::calls`], if it is a system call.
+    #[serde(skip)]
+    pub call: Option<usize>,
     /// It is a switch, or the place of one in the other run.
     #[serde(rename = "switch")]
     pub is_switch: bool,
@@ -58,24 +94,86 @@ pub struct Row {
     pub is_decisive: bool,
 }
 
+impl Row {
+    /// A step of the thread with this name. `stack` has the frames of the user's code.
+    pub fn new(thread: &str, action: &'static str, stack: Vec<Frame>) -> Self {
+        let mut row =
+            Self { thread: thread.to_owned(), logical_thread: format!("thread {thread}"), action, ..Self::default() };
+        row.move_to(stack);
+        row
+    }
+
+    /// Places the step at the first frame of `stack`.
+    pub fn move_to(&mut self, stack: Vec<Frame>) {
+        self.place = stack.first().map(Place::of).unwrap_or_default();
+        self.stack = stack;
+    }
+
+    /// Takes the callers from `stack`, which was read at the step or just before it, if it has the same function.
+    /// A step without a place takes all of it.
+    pub fn complete_from(&mut self, mut stack: Vec<Frame>) {
+        let Some(own) = self.stack.first() else { return self.move_to(stack) };
+        if let Some(depth) = stack.iter().position(|frame| frame.function == own.function) {
+            self.stack.splice(1.., stack.split_off(depth + 1));
+        }
+    }
+}
+
 /// Both interleavings.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct Comparison {
     /// The steps of the failing run.
     pub failing: Vec<Row>,
     /// Those of the passing run.
     pub passing: Vec<Row>,
-    /// The decisive switch in the failing run.
-    #[serde(skip)]
-    pub mark: Option<Mark>,
 }
 
 /// Up to `count` ranges of memory whose accesses may explain why the first of `runs` fails. Switch number `decisive` is
 /// where the runs begin to differ.
 pub fn contested(runs: &[Steps; 2], decisive: usize, count: usize) -> Vec<Range<u64>> {
     let windows = Window::all(runs, decisive);
-    let conflicts = |window: &Window| window.conflicts(runs, count / 2 / windows.len(), |_, step| step.is_access());
-    windows.iter().flat_map(conflicts).flatten().collect()
+    let mut swapped = Vec::new();
+    for swap in swaps_of_goroutines(runs) {
+        for (run, indices) in runs.iter().zip(swap) {
+            let bytes = &run.all[indices[0]].bytes;
+            if swapped.len() < count / 2 && !swapped.contains(bytes) {
+                swapped.push(bytes.clone());
+            }
+        }
+    }
+    let left = count - swapped.len();
+    let conflicts = |window: &Window| window.conflicts(runs, left / 2 / windows.len(), |_, step| step.is_access());
+    windows.iter().flat_map(conflicts).flatten().chain(swapped).collect()
+}
+
+/// Swaps are looked for only if the first goroutine that is delayed has no conflict on the program's data.
+fn swaps_of_goroutines(runs: &[Steps; 2]) -> Vec<swaps::Swap> {
+    if runs[0].scope == Some(Scope::Synchronisation) { swaps::all(runs) } else { Vec::new() }
+}
+
+/// Adds the swaps that bring a new line to the steps that are `shown`, as far as there is room.
+fn add_swaps(runs: &[Steps; 2], shown: &mut [BTreeSet<usize>; 2]) {
+    let mut swaps = swaps_of_goroutines(runs);
+    // A failing run lacks many steps only because it has failed.
+    let is_whole = |swap: &swaps::Swap| swap[0].len() == 2;
+    if swaps.iter().any(is_whole) {
+        swaps.retain(is_whole);
+    }
+    for swap in swaps {
+        let mut more = shown.clone();
+        for ((indices, run), swapped) in more.iter_mut().zip(runs).zip(swap) {
+            for index in swapped.into_iter().filter(|&index| run.shown_frame(index).is_some()) {
+                let place = run.actor_and_line(index);
+                if !indices.iter().any(|&it| run.all[it].is_access() && run.actor_and_line(it) == place) {
+                    indices.insert(index);
+                }
+            }
+        }
+        if more != *shown && more.iter().zip(runs).any(|(indices, run)| run.rows(indices, 0).len() > ROWS_MAX[1]) {
+            break;
+        }
+        *shown = more;
+    }
 }
 
 /// Replaces the steps of both `runs` by those of their goroutines in `scope`, which have one switch. Returns `false`, and
@@ -83,12 +181,19 @@ pub fn contested(runs: &[Steps; 2], decisive: usize, count: usize) -> Vec<Range<
 pub fn by_goroutines(runs: &mut [Steps; 2], scope: Scope) -> bool {
     let Some(rearranged) = goroutines::rearranged(runs, scope) else { return false };
     let native = runs.each_mut().map(|run| (std::mem::take(&mut run.all), std::mem::take(&mut run.blocked)));
-    runs.iter_mut().zip(rearranged).for_each(|(run, steps)| run.replace(steps));
-    let has_conflict = !contested(runs, 0, 2).is_empty();
+    for (run, steps) in runs.iter_mut().zip(rearranged) {
+        run.replace(steps);
+        run.scope = Some(scope);
+    }
+    // What a goroutine has done before the switch may only have prepared the data of a new one.
+    let is_overtaken = |window: &Window| !window.conflicts(runs, 1, |_, step| step.is_access())[0].is_empty();
+    let is_reordered = || Window::all(runs, 0).iter().any(is_overtaken) || !swaps::all(runs).is_empty();
+    let has_conflict = !contested(runs, 0, 2).is_empty() && (scope == Scope::Synchronisation || is_reordered());
     if !has_conflict {
         for (run, (steps, blocked)) in runs.iter_mut().zip(native) {
             run.replace(steps);
             run.blocked = blocked;
+            run.scope = None;
         }
     }
     has_conflict
@@ -142,30 +247,45 @@ impl Comparison {
             }
         }
         // The passing run is there to show the same steps in another order.
-        let place = |run: &Steps, index: usize| (run.all[index].actor, run.shown_frame(index).map(short_location));
-        let in_failing: BTreeSet<_> = shown[0].iter().map(|&index| place(failing, index)).collect();
+        let in_failing: BTreeSet<_> = shown[0].iter().map(|&index| failing.actor_and_line(index)).collect();
         let passing = &runs[1];
         let first = passing.switches.get(decisive).and_then(|&switch| shown[1].range(switch + 1..).next().copied());
         shown[1].retain(|&it| {
-            is_landmark(&passing.all[it]) || Some(it) == first || in_failing.contains(&place(passing, it))
+            is_landmark(&passing.all[it]) || Some(it) == first || in_failing.contains(&passing.actor_and_line(it))
         });
-        let mark = failing.switches.get(decisive).map(|&index| {
-            let Step { thread, events, .. } = failing.all[index];
-            let row = failing.row(index, decisive);
-            let text = if row.location.is_empty() {
-                row.action.to_owned()
-            } else {
-                format!("{} at {}", row.action, row.location)
-            };
-            Mark { thread, events, text, is_switch: true }
-        });
-        Self { failing: failing.rows(&shown[0], decisive), passing: runs[1].rows(&shown[1], decisive), mark }
+        add_swaps(runs, &mut shown);
+        Self { failing: failing.rows(&shown[0], decisive), passing: runs[1].rows(&shown[1], decisive) }
+    }
+
+    /// Switch number `decisive` of the `failing` run, for its timeline.
+    pub fn mark(&self, failing: &Steps, decisive: usize) -> Option<Mark> {
+        let index = *failing.switches.get(decisive)?;
+        let Step { thread, events, .. } = failing.all[index];
+        let native = failing.row(index, decisive);
+        let shown = self.failing.iter().find(|row| row.is_decisive && row.thread == native.thread);
+        let Row { action, place, .. } = shown.unwrap_or(&native);
+        let text =
+            if place.location.is_empty() { (*action).to_owned() } else { format!("{action} at {}", place.location) };
+        Some(Mark { thread, events, text, is_switch: true })
+    }
+
+    /// Leaves out the steps that have no place in the user's code, apart from the decisive switch. Returns whether any
+    /// step has one.
+    pub fn keep_placed(&mut self) -> bool {
+        for rows in [&mut self.failing, &mut self.passing] {
+            rows.retain(|row| row.is_decisive || !row.stack.is_empty());
+        }
+        self.failing.iter().chain(&self.passing).any(|row| !row.stack.is_empty())
     }
 }
 
 impl Steps {
     fn shown_frame(&self, index: usize) -> Option<&Frame> {
-        outside_accessors(self.names.frames(self.all[index].site))
+        outside_accessors(self.names.frames(self.all[index].site)).first()
+    }
+
+    fn actor_and_line(&self, index: usize) -> (u32, Option<String>) {
+        (self.all[index].actor, self.shown_frame(index).map(short_location))
     }
 
     /// Whether the crashed thread has read `bytes` last in the line of its crash.
@@ -178,7 +298,6 @@ impl Steps {
 
     fn row(&self, index: usize, decisive: usize) -> Row {
         let step = &self.all[index];
-        let frame = self.shown_frame(index);
         let action = match step.op {
             Op::Switch if step.detail == 0 => "runs next",
             Op::Switch if self.all.get(index + 1).is_some_and(|next| next.actor == step.actor) => "goes on",
@@ -187,25 +306,21 @@ impl Steps {
         };
         let size = step.bytes.end - step.bytes.start;
         Row {
-            thread: self.threads[&step.thread].clone(),
-            action,
             variable: if size == 0 { None } else { self.names.variable_at(step.site, step.bytes.start) },
             value: (step.op == Op::Read && size <= 8).then(|| value(step.detail, size)),
-            logical_thread: format!("thread {}", self.threads[&step.thread]),
             at: step.at,
-            location: frame.map(short_location).unwrap_or_default(),
-            file: frame.and_then(|frame| frame.file.clone()),
-            line: frame.and_then(|frame| frame.line),
-            source: frame.and_then(source_line).map(crate::text::printable),
+            address: step.bytes.start,
             is_switch: step.op == Op::Switch,
             is_decisive: self.switches.get(decisive) == Some(&index),
+            ..Row::new(&self.threads[&step.thread], action, outside_accessors(self.names.frames(step.site)).to_vec())
         }
     }
 
     /// Consecutive accesses of one line share a row, which shows the first change or else the first read.
     fn rows(&self, indices: &BTreeSet<usize>, decisive: usize) -> Vec<Row> {
         let line = |step: &Step| {
-            step.is_access().then(|| (step.actor, outside_accessors(self.names.frames(step.site)).map(short_location)))
+            step.is_access()
+                .then(|| (step.actor, outside_accessors(self.names.frames(step.site)).first().map(short_location)))
         };
         let indices: Vec<usize> = indices.iter().copied().collect();
         let lines =
@@ -228,8 +343,8 @@ fn is_accessor(frame: &Frame) -> bool {
     is_on_one_line || has_heading && line(1).as_deref() == Some("}")
 }
 
-/// The frame that a step shows. The line of an accessor is the same for all its callers, and so says nothing.
-fn outside_accessors(frames: &[Frame]) -> Option<&Frame> {
+/// The frames from the one that a step shows on. The line of an accessor is the same for all its callers, and so says nothing.
+fn outside_accessors(frames: &[Frame]) -> &[Frame] {
     let frames = match frames {
         // A stub of the linker has no line.
         [stub, caller, ..] if stub.line.is_none() && caller.line.is_some() && stub.module == caller.module => {
@@ -237,7 +352,8 @@ fn outside_accessors(frames: &[Frame]) -> Option<&Frame> {
         }
         _ => frames,
     };
-    frames.iter().find(|frame| !is_accessor(frame)).filter(|frame| frame.line.is_some()).or(frames.first())
+    let first = frames.iter().position(|frame| !is_accessor(frame)).filter(|&depth| frames[depth].line.is_some());
+    &frames[first.unwrap_or(0)..]
 }
 
 /// Small numbers of either sign are decimal, and the others are most likely addresses or hashes.
@@ -251,6 +367,6 @@ mod tests {
     #[test]
     fn a_step_in_a_stub_of_the_linker_has_the_line_of_its_caller() {
         let frames = [None, Some(22)].map(|line| super::Frame { line, ..super::Frame::default() });
-        assert_eq!(super::outside_accessors(&frames).unwrap().line, Some(22));
+        assert_eq!(super::outside_accessors(&frames)[0].line, Some(22));
     }
 }

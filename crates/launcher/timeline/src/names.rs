@@ -161,6 +161,21 @@ impl Names {
         Language::of_modules(&self.modules[*self.symbols_of.get(&group)?]).map(|(language, _)| language)
     }
 
+    /// Removes the frames of the virtual machine of `group` from its sites. Returns whether it has one.
+    pub(crate) fn leave_out_virtual_machine(&mut self, group: u32) -> bool {
+        let modules = self.symbols_of.get(&group).map(|&index| &self.modules[index]);
+        let Some(machine) = modules.and_then(|modules| frames::VirtualMachine::find(modules)) else { return false };
+        for index in 0..self.sites.len() {
+            if self.sites[index].group == group {
+                let frames = machine.outside(&self.sites[index].frames);
+                self.sites[index].place =
+                    frames.first().map(|frame| self.intern(frame.clone(), frames::describe(frame)));
+                self.sites[index].frames = frames;
+            }
+        }
+        true
+    }
+
     /// The frames of the instruction at `address` in `group`.
     pub(crate) fn positions(&self, group: u32, address: u64) -> Vec<Frame> {
         self.symbols_of.get(&group).map(|&index| self.symbols[index].positions(address)).unwrap_or_default()

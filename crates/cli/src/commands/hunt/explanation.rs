@@ -7,7 +7,7 @@ use crate::cause::{self, Detail, Request};
 use crate::{embedded, message, output};
 use anyhow::Result;
 use relive_hunt::{Failure, Overruling, Pair, Shrunk, compare};
-use relive_timeline::interleaving::{Comparison, Row};
+use relive_timeline::interleaving::Comparison;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -121,54 +121,10 @@ fn show_schedules(pair: &Pair, folder: &Path, limit: Limit) -> Value {
     let terminal = rustix::termios::tcgetwinsize(std::io::stderr());
     let columns = terminal.map_or(LOG_COLUMNS, |size| usize::from(size.ws_col).max(COLUMNS_MIN));
     if let Some(comparison) = comparison.as_ref().filter(|it| !it.failing.is_empty() && pair.overruled_by.is_none()) {
-        side_by_side(comparison, columns).iter().for_each(message::say);
+        comparison.side_by_side(columns - "relive: ".len()).iter().for_each(message::say);
     }
     json!({
         "preemptions": pair.preemptions(), "preemptions_before": pair.preemptions_before, "minimal": pair.is_minimal,
         "passing_trace": passing.to_string_lossy(), "steps": comparison,
     })
-}
-
-/// What follows a row's thread and location. The note on a source line is left out if there is no room for it.
-fn step_text(row: &Row, room: usize) -> String {
-    let variable = row.variable.as_deref();
-    let note = match (&row.value, variable) {
-        (Some(value), Some(variable)) => format!("{variable} is {value}"),
-        (Some(value), None) => format!("reads {value}"),
-        (None, Some(variable)) => format!("{} {variable}", row.action),
-        (None, None) => row.action.trim_end_matches(" on").to_owned(),
-    };
-    match &row.source {
-        _ if row.is_switch => format!("--- {} ---", row.action),
-        Some(source) if row.action == "executes" => source.clone(),
-        Some(source) if source.chars().count() + note.chars().count() + 4 <= room => format!("{source}  [{note}]"),
-        Some(source) => source.clone(),
-        None => note,
-    }
-}
-
-fn column(title: &str, rows: &[Row], width: usize) -> Vec<String> {
-    let thread = |row: &Row| row.logical_thread.trim_start_matches("thread ").to_owned();
-    let threads = rows.iter().map(|row| thread(row).len()).max().unwrap_or(0);
-    let locations = rows.iter().map(|row| row.location.chars().count()).max().unwrap_or(0);
-    let cell = |row: &Row| {
-        let mark = if row.is_decisive { '>' } else { ' ' };
-        let start = format!("{mark} {:threads$} {:locations$} ", thread(row), row.location);
-        let text = step_text(row, width.saturating_sub(start.chars().count()));
-        let whole = start + &text;
-        if whole.chars().count() <= width { whole } else { whole.chars().take(width - 1).chain(['…']).collect() }
-    };
-    std::iter::once(format!("  {title}")).chain(rows.iter().map(cell)).collect()
-}
-
-fn side_by_side(comparison: &Comparison, columns: usize) -> Vec<String> {
-    let room = (columns - "relive:  |".len()) / 2;
-    let left = column("failing run", &comparison.failing, room);
-    let right = column("passing run", &comparison.passing, room);
-    let width = left.iter().map(|cell| cell.chars().count()).max().unwrap_or(0);
-    let line = |index: usize| {
-        let [left, right] = [&left, &right].map(|cells| cells.get(index).map_or("", String::as_str));
-        format!("{left:width$} |{right}")
-    };
-    (0..left.len().max(right.len())).map(line).collect()
 }

@@ -30,6 +30,10 @@ impl Scope {
                 .filter_map(|it| it.function.as_deref())
                 .any(|name| prefixes.iter().any(|it| name.starts_with(it)))
         };
+        // Each use of `fmt` goes through a pool, whose order does not matter.
+        if is_in(&["sync.(*Pool)", "sync.(*pool", "sync.runtime_proc"]) {
+            return false;
+        }
         if is_in(&SYNCHRONISING) {
             return self == Self::Synchronisation;
         }

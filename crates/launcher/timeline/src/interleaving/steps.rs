@@ -1,5 +1,7 @@
 //! Reads what the threads of one process did near the inspected switches, from an event log.
 
+use super::calls::Calls;
+use super::goroutines::Scope;
 use crate::BuildError;
 use crate::build::merge::Merge;
 use crate::names::Names;
@@ -31,7 +33,8 @@ pub struct Instant {
     pub ticket: u64,
     /// The ticks since that began.
     pub ticks: u64,
-    pub(super) ip: u64,
+    /// Its address.
+    pub ip: u64,
     /// Its register r14.
     pub(super) goroutine: u64,
 }
@@ -74,6 +77,7 @@ pub(super) fn verb(op: Op) -> Option<&'static str> {
 }
 
 /// The steps of one run, in their order.
+#[derive(Default)]
 pub struct Steps {
     pub(super) all: Vec<Step>,
     /// The indices of the switches.
@@ -83,6 +87,11 @@ pub struct Steps {
     pub(super) threads: BTreeMap<u32, String>,
     /// The operations that never completed.
     pub(super) blocked: Vec<usize>,
+    pub(super) calls: Calls,
+    /// Which accesses have stayed, if the steps are those of goroutines.
+    pub(super) scope: Option<Scope>,
+    /// Whether the process has a virtual machine, whose frames are left out.
+    pub has_virtual_machine: bool,
 }
 
 impl Steps {
@@ -95,12 +104,14 @@ impl Steps {
         let threads: BTreeMap<u32, String> = threads.map(|(&index, thread)| (index, thread.name.clone())).collect();
         let mut names = Names::default();
         let mut all = Vec::new();
+        let mut calls = Calls::default();
         let mut requests = BTreeMap::new();
         let mut records = Merge::new(&replay.log);
         while let Some((thread, record)) = records.next()? {
             if !threads.contains_key(&thread) {
                 continue;
             }
+            calls.add(thread, &record, all.len());
             let site = names.site(process, record.site);
             let size = match record.op {
                 Op::Site => {
@@ -134,7 +145,8 @@ impl Steps {
             });
         }
         names.resolve();
-        let mut steps = Self { all: Vec::new(), switches: Vec::new(), names, process, threads, blocked: Vec::new() };
+        let has_virtual_machine = names.leave_out_virtual_machine(process);
+        let mut steps = Self { names, process, threads, calls, has_virtual_machine, ..Self::default() };
         steps.replace(all);
         steps.blocked = requests.into_values().collect();
         Ok(steps)

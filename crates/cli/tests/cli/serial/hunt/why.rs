@@ -119,3 +119,27 @@ fn the_write_that_a_failing_run_never_makes_is_shown() {
     let (_, result) = hunt(&sandbox, "--why ./a.out");
     assert!(steps(&result, "passing").iter().any(|step| step["line"] == 33), "{result}");
 }
+
+#[test(full)]
+fn steps_in_a_getter_and_a_setter_have_the_lines_of_their_caller() {
+    for (compiler, guest) in [("gcc -O2", "account.c"), ("g++", "account.cpp")] {
+        let sandbox = Sandbox::new();
+        succeeds(&sandbox, &format!("{compiler} -g -pthread \"$GUESTS\"/hunt/callers/{guest}"));
+        let run = shell(&sandbox, "$RELIVE hunt --why --json --seed 1 --max-stall 0 -o found ./a.out");
+        let shown = serde_json::to_string(steps(&serde_json::from_str(&run.stdout).unwrap(), "failing")).unwrap();
+        for call in ["get(); // guilty", "set(old + 1);"] {
+            assert!(shown.contains(call) && run.stderr.contains(call), "{call}: {run:?}");
+        }
+    }
+}
+
+#[test(full)]
+fn the_steps_of_a_virtual_machine_are_its_system_calls() {
+    let sandbox = Sandbox::new();
+    succeeds(&sandbox, "gcc -s -rdynamic -pthread \"$GUESTS\"/hunt/machine.c");
+    let (_, result) = hunt(&sandbox, "--why --max-stall 0 ./a.out");
+    for run in ["failing", "passing"] {
+        let shown = serde_json::to_string(steps(&result, run)).unwrap();
+        assert!(shown.contains("first") && shown.contains("…/folder/second") && !shown.contains("+0x"), "{result}");
+    }
+}
