@@ -226,7 +226,7 @@ impl GoTables {
             return file.starts_with(&self.standard);
         }
         let Some((first, _)) = file.split_once('/') else { return false };
-        // A module may be called `database` or `index`. The runtime's own packages are never the user's.
+        // A module may be called `log/shipper`. The runtime's own packages are never the user's.
         let rest = self.main_module.as_deref().and_then(|module| file.strip_prefix(module));
         let is_in_main_module =
             rest.is_some_and(|rest| rest.starts_with('/')) && !["runtime", "internal"].contains(&first);
