@@ -179,6 +179,12 @@ impl<'a> Reader<'a> {
         Ok(self.runtime.interpreted_line(&process, &NativeThread { fs_base: step.fs_base, ..NativeThread::default() }))
     }
 
+    /// The interpreter's frames at `step`, which is the present. No native frame is unwound.
+    pub fn interpreted_stack(&self, inspector: &mut Inspector<'_>, step: &Step) -> Result<Vec<Frame>, EngineError> {
+        let process = Process { halted: &OnlyMemory(inspector.memory()?), image: &self.image, threads: &[] };
+        Ok(self.runtime.running_on(&process, &NativeThread { fs_base: step.fs_base, ..NativeThread::default() }).stack)
+    }
+
     /// All logical threads at the present moment, without the futexes on which they wait.
     pub(crate) fn present_threads(&self, inspector: &mut Inspector<'_>) -> Result<Vec<LogicalThread>, LogicalError> {
         self.all(inspector, None, &[])

@@ -180,6 +180,13 @@ impl<'a> Inspector<'a> {
         Ok(self.stop()?.at)
     }
 
+    /// The arguments of the system call that [`Self::go_to_call`] has gone to.
+    pub fn call_arguments(&self) -> Result<[u64; 6], EngineError> {
+        let shared = self.timeline.shared()?;
+        let [_, arguments @ .., _, _] = &shared.control().gdb.syscall;
+        Ok(arguments.each_ref().map(|word| word.load(Relaxed)))
+    }
+
     /// Goes to the MPI step with this number, and returns its moment.
     pub fn go_to_mpi_step(&mut self, number: u64) -> Result<Moment, EngineError> {
         self.memory = None;

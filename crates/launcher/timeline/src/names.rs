@@ -161,6 +161,21 @@ impl Names {
         Language::of_modules(&self.modules[*self.symbols_of.get(&group)?]).map(|(language, _)| language)
     }
 
+    /// Removes the frames of the virtual machine of `group` from its sites. Returns whether it has one.
+    pub(crate) fn leave_out_virtual_machine(&mut self, group: u32) -> bool {
+        let modules = self.symbols_of.get(&group).map(|&index| &self.modules[index]);
+        let Some(machine) = modules.and_then(|modules| frames::VirtualMachine::find(modules)) else { return false };
+        for index in 0..self.sites.len() {
+            if self.sites[index].group == group {
+                let frames = machine.outside(&self.sites[index].frames);
+                self.sites[index].place =
+                    frames.first().map(|frame| self.intern(frame.clone(), frames::describe(frame)));
+                self.sites[index].frames = frames;
+            }
+        }
+        true
+    }
+
     /// The frames of the instruction at `address` in `group`.
     pub(crate) fn positions(&self, group: u32, address: u64) -> Vec<Frame> {
         self.symbols_of.get(&group).map(|&index| self.symbols[index].positions(address)).unwrap_or_default()
@@ -232,7 +247,7 @@ impl Names {
             return Some(global.name.as_deref().map_or_else(offset, without_private_members));
         }
         // A local variable is usually in a frame of the thread that uses it first, or of that thread's creator.
-        let creation = track.events.first().and_then(|&start| timeline.events.get(timeline.event(start).link as usize));
+        let creation = track.events.first().and_then(|start| timeline.events.get(timeline.event(start).link as usize));
         let sites = [site, creation.map_or(NONE, |event| event.site)];
         let local = |site: u32| symbols.local(&self.sites.get(site as usize)?.stack, object.address);
         sites.into_iter().find_map(local).map(|local| without_private_members(&local.name))
