@@ -149,7 +149,8 @@ fn decides(past: &mut Past<'_>, test: &Step, branch: &Step, goals: &[u64]) -> Re
     let joins = goals.iter().any(|goal| seen.contains(goal));
     if seen.contains(&branch.at.ip) {
         // A loop would have ended anyway if it counts, or has another exit, as Go's search for an interface has.
-        return Ok((!joins || goals.len() == 1) && !is_counted(past, test)?);
+        let is_last = goals.len() == 1 && !past.layout.is_go();
+        return Ok((!joins || is_last) && !is_counted(past, test)?);
     }
     Ok(has_branches && !joins)
 }
