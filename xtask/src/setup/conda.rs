@@ -33,8 +33,8 @@ pub(crate) fn install(folder: &Path, packages: &[&str]) -> Outcome {
     fs::write(&stamp, listed).map_err(|error| Failure::Other(format!("write {}: {error}", stamp.display())))
 }
 
-/// Installs [`TOOLS`], [`STORED_LIBC`], and the newest Go for the exhaustive run. Without an installer, the tests that
-/// need them say so.
+/// Installs [`TOOLS`], [`STORED_LIBC`], a free-threaded Python, and the newest Go for the exhaustive run. Without an
+/// installer, the tests that need them say so.
 pub(super) fn install_tools() -> Outcome {
     if installer().is_err() {
         return Ok(());
@@ -43,5 +43,6 @@ pub(super) fn install_tools() -> Outcome {
         install(&run::root().join("target/go"), &["go-nocgo"])?;
     }
     install(&run::root().join("target/stored-libc"), &STORED_LIBC)?;
+    install(&run::root().join("target/free-threaded"), &["python-freethreading=3.14"])?;
     install(&run::root().join("target/tools"), &TOOLS)
 }

@@ -1,5 +1,7 @@
 //! Reports in the terms of Go, Python, Rust and Java, and `relive core`.
 
+mod exceptions;
+
 use relive_testing::needs;
 use relive_testing::runner::{Test, Tier};
 use relive_testing::site::{Site, line_of};

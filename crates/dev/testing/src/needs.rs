@@ -151,6 +151,9 @@ pub const NEXTEST: Need =
     probed("cargo-nextest", "command -v cargo-nextest || test -x target/tools/conda/bin/cargo-nextest", CONDA_SETUP);
 /// The libraries with which the stored traces of the releases were recorded.
 pub const STORED_LIBC: Need = probed("conda-forge's glibc 2.39", "test -f target/stored-libc/packages", CONDA_SETUP);
+/// Python without the interpreter lock.
+pub const FREE_THREADED_PYTHON: Need =
+    probed("conda-forge's free-threaded Python", "test -x target/free-threaded/conda/bin/python3", CONDA_SETUP);
 /// conda-forge's Go.
 pub const NEWER_GO: Need = probed("conda-forge's Go", "test -x target/go/conda/bin/go", LONG_SETUP);
 /// Versions of logrus, log4j and dateutil with published bugs.

@@ -18,6 +18,7 @@ mod thread;
 pub use java::LIBRARY as JAVA_LIBRARY;
 pub use ownership::settle_claims;
 pub use process::{Halted, Image, NativeThread, Process, Region};
+pub use python::{FailedTest, Interpreter, Landmarks};
 use relive_debuginfo::names::base_name;
 use relive_debuginfo::stacks::RawModule;
 use std::path::Path;
@@ -109,7 +110,7 @@ impl Runtime {
     /// The functions at whose last call a failing process still has the threads and tasks that its exit destroys.
     pub fn shutdown_functions(&self, process: &Process<'_>) -> Vec<u64> {
         let names: &[&str] = match self.0 {
-            Reader::Python(_) => &["Py_FinalizeEx"],
+            Reader::Python(_) => &["Py_FinalizeEx", "Py_Exit"],
             Reader::Rust => &["std::panicking::panic_with_hook", "std::panicking::rust_panic_with_hook"],
             Reader::Go(_) | Reader::Java(_) => &[],
         };
@@ -138,6 +139,12 @@ impl Runtime {
             Reader::Java(_) | Reader::Rust => None,
         };
         found.unwrap_or_else(|| process.native(thread))
+    }
+
+    /// Python's interpreter as `thread` sees it. `None` for another language.
+    pub fn interpreter<'a>(&'a self, process: &'a Process<'a>, thread: &NativeThread) -> Option<Interpreter<'a>> {
+        let Reader::Python(python) = &self.0 else { return None };
+        Some(Interpreter::new(python, process, thread))
     }
 
     /// The file and the line that the interpreter executes on `thread`, if that is the user's own code. This is cheap

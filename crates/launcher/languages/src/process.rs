@@ -1,10 +1,13 @@
 //! What the readers of runtimes get to see of a halted process.
 
 use crate::{Language, LogicalThread};
+use object::read::elf::ElfFile64;
+use object::{LittleEndian, Object, ObjectSymbol, ReadCache, SymbolKind};
 use relive_debuginfo::frames;
 use relive_debuginfo::locate::{Unwinder, unwound};
 use relive_debuginfo::names::{DEBUG_ROOT, Frame, Symbols};
 use relive_debuginfo::stacks::{RawModule, RawStack, StackSnapshot};
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -13,6 +16,8 @@ use std::path::Path;
 const STACK_BYTES: u64 = 256 << 10;
 /// Memory is searched in pieces of this size.
 const PIECE_BYTES: u64 = 1 << 20;
+/// A larger mapping is not searched for objects. It is nearly always a reservation or a file.
+const HEAP_BYTES_MAX: u64 = 1 << 32;
 
 /// A halted process. [`Runtime::interpreted_line`](crate::Runtime::interpreted_line) needs only its memory.
 pub trait Halted {
@@ -45,6 +50,12 @@ pub struct Region {
     pub range: Range<u64>,
     /// Whether it is writable.
     pub is_writable: bool,
+}
+
+impl Region {
+    pub(crate) fn is_searched(&self) -> bool {
+        self.range.end - self.range.start <= HEAP_BYTES_MAX
+    }
 }
 
 /// A thread as the kernel knows it.
@@ -138,18 +149,54 @@ impl Process<'_> {
         self.word(base, offset).filter(|&pointer| pointer != 0)
     }
 
-    /// The addresses at which `regions` have one of `patterns`.
+    /// The addresses at which `regions` have one of `patterns`, none of which is all zeros.
     pub(crate) fn search(&self, regions: &[Region], patterns: &[&[u8]]) -> Vec<u64> {
         let overlap = patterns.iter().map(|pattern| pattern.len() as u64).max().unwrap_or(0);
         let mut found = Vec::new();
+        let zeros = vec![0; (PIECE_BYTES + overlap) as usize];
         for Region { range, .. } in regions {
             for start in range.clone().step_by(PIECE_BYTES as usize) {
                 let piece = self.bytes(start, (PIECE_BYTES + overlap).min(range.end - start));
+                // Allocators map much more than they use.
+                if piece == zeros {
+                    continue;
+                }
                 let offsets = patterns.iter().flat_map(|pattern| memchr::memmem::find_iter(&piece, pattern));
                 found.extend(offsets.map(|it| it as u64).filter(|&it| it < PIECE_BYTES).map(|it| start + it));
             }
         }
         found
+    }
+
+    /// The addresses at which `regions` have one of `words`.
+    pub(crate) fn addresses_of(&self, regions: &[Region], words: &[u64]) -> Vec<u64> {
+        if words.is_empty() {
+            return Vec::new();
+        }
+        let patterns: Vec<[u8; 8]> = words.iter().map(|word| word.to_le_bytes()).collect();
+        self.search(regions, &patterns.iter().map(|it| &it[..]).collect::<Vec<_>>())
+    }
+
+    /// The regions that are searched for objects.
+    pub(crate) fn heap(&self) -> Vec<Region> {
+        self.halted.regions().into_iter().filter(|region| region.is_writable && region.is_searched()).collect()
+    }
+
+    /// The stacks of the threads, and those that libc keeps of threads that have ended.
+    pub(crate) fn stacks(&self) -> Vec<Range<u64>> {
+        const PAGE: u64 = 4096;
+        let stack = |Region { range, .. }| {
+            if let Some(thread) = self.threads.iter().find(|thread| range.contains(&thread.stack_pointer())) {
+                // The kernel may have merged it with the mapping above.
+                return Some(if range.contains(&thread.fs_base) { range.start..thread.fs_base } else { range });
+            }
+            // A stack ends with its thread's control block, whose first and third words point to itself.
+            let top = range.end.checked_sub(PAGE)?;
+            let words = self.words(top, PAGE / 8);
+            let mut blocks = (top..range.end).step_by(8).zip(words.windows(3));
+            blocks.any(|(address, block)| block[0] == address && block[2] == address).then_some(range)
+        };
+        self.heap().into_iter().filter_map(stack).collect()
     }
 
     /// The regions of `module` that are not writable.
@@ -190,6 +237,15 @@ impl Process<'_> {
             None => format!("{address:#x}"),
         }
     }
+}
+
+/// The addresses of a symbol that the file at `path` exports.
+pub(crate) fn exported(path: &Path, kind: SymbolKind, name: &str) -> Option<Range<u64>> {
+    let contents = ReadCache::new(File::open(path).ok()?);
+    let file = ElfFile64::<LittleEndian, _>::parse(&contents).ok()?;
+    // The kind comes first, because reading a name takes system calls.
+    let mut symbols = file.dynamic_symbols().filter(|it| it.is_definition() && it.kind() == kind);
+    symbols.find(|it| it.name() == Ok(name)).map(|it| it.address()..it.address().saturating_add(it.size()))
 }
 
 /// The expression before the call of one of `methods` in `line`: `a.b` in `x = a.b.lock();`.

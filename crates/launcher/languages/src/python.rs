@@ -1,30 +1,30 @@
 //! Python's frames among the native ones, the locks of `threading`, and the interpreter lock.
 
+mod frames;
+mod interpreter;
 mod layout;
 mod lines;
+mod objects;
+mod raised;
+mod runners;
 mod waits;
 
-use crate::process::{NativeThread, Process};
+use crate::process::{NativeThread, Process, exported};
 use crate::{LogicalThread, Unreadable};
+pub use interpreter::{Interpreter, Landmarks};
 use layout::Layout;
-use object::read::elf::ElfFile64;
-use object::{LittleEndian, Object, ObjectSymbol, ReadCache};
+use object::SymbolKind::Data;
+use objects::Objects;
 use relive_debuginfo::names::Frame;
 use relive_debuginfo::stacks::RawModule;
-use std::fs::File;
+pub use runners::FailedTest;
 use std::ops::Range;
 use std::path::Path;
 
 const THREADS_MAX: usize = 1 << 14;
 const FRAMES_MAX: usize = 256;
-const TEXT_MAX: u64 = 4096;
-const TABLE_BYTES_MAX: u64 = 1 << 20;
 /// The owner of a frame that only marks where native code has called the interpreter.
 const OWNED_BY_NATIVE_CODE: u64 = 3;
-/// Offsets in a `str` or `bytes`.
-const LENGTH: u64 = 16;
-const STATE: u64 = 32;
-const BYTES: u64 = 32;
 
 #[derive(Debug)]
 pub(crate) struct Runtime {
@@ -43,16 +43,8 @@ struct Call {
     frames: Vec<Frame>,
 }
 
-fn exported(path: &Path, name: &str) -> Option<Range<u64>> {
-    let contents = ReadCache::new(File::open(path).ok()?);
-    let file = ElfFile64::<LittleEndian, _>::parse(&contents).ok()?;
-    // Only data is wanted, and reading a name takes system calls.
-    let mut data = file.dynamic_symbols().filter(|it| it.is_definition() && it.kind() == object::SymbolKind::Data);
-    data.find(|it| it.name() == Ok(name)).map(|it| it.address()..it.address().saturating_add(it.size()))
-}
-
 pub(crate) fn is_interpreter(path: &Path) -> bool {
-    exported(path, "PyBaseObject_Type").is_some() && exported(path, "PyCode_Type").is_some()
+    exported(path, Data, "PyBaseObject_Type").is_some() && exported(path, Data, "PyCode_Type").is_some()
 }
 
 /// Whether `file` is a part of the standard library.
@@ -63,7 +55,7 @@ pub(crate) fn is_standard(file: &str) -> bool {
 impl Runtime {
     pub(crate) fn find(process: &Process<'_>, module: &RawModule) -> Result<Self, Unreadable> {
         let placed = |name| {
-            let range = exported(module.file.as_ref(), name)?;
+            let range = exported(module.file.as_ref(), Data, name)?;
             Some(range.start.wrapping_add(module.bias)..range.end.wrapping_add(module.bias))
         };
         let version = placed("Py_Version").and_then(|range| process.word(range.start, 0));
@@ -88,43 +80,8 @@ impl Runtime {
         self.states(process).filter(|&it| process.word(it, self.layout.thread_id) == Some(thread.fs_base)).last()
     }
 
-    fn text(&self, process: &Process<'_>, string: u64) -> Option<String> {
-        let state = process.number(string, STATE, 1)?;
-        let width = state >> 2 & 7;
-        let is_ascii = state >> 6 & 1 != 0;
-        let header = match (self.minor, is_ascii) {
-            (11, true) => 48,
-            (11, false) => 72,
-            (_, true) => 40,
-            (_, false) => 56,
-        };
-        if ![1, 2, 4].contains(&width) {
-            return None;
-        }
-        let bytes = process.bytes(string.checked_add(header)?, process.word(string, LENGTH)?.min(TEXT_MAX) * width);
-        let letter = |unit: &[u8]| char::from_u32(unit.iter().rfold(0, |code, &byte| code << 8 | u32::from(byte)));
-        Some(bytes.chunks(width as usize).map(|unit| letter(unit).unwrap_or(char::REPLACEMENT_CHARACTER)).collect())
-    }
-
-    fn frame(&self, process: &Process<'_>, frame: u64) -> Option<Frame> {
-        let layout = &self.layout;
-        // Since 3.14 the lowest bits are flags.
-        let code = process.pointer(frame, layout.code)? & !7;
-        let file = self.text(process, process.pointer(code, layout.file)?)?;
-        let table = process.pointer(code, layout.lines)?;
-        let table = process.bytes(table.checked_add(BYTES)?, process.word(table, LENGTH)?.min(TABLE_BYTES_MAX));
-        let first_line = process.number(code, layout.first_line, 4)? as u32;
-        let bytecode = process.word(frame, layout.instruction)?;
-        let index = bytecode.saturating_sub(code.checked_add(layout.bytecode)?) / 2;
-        Some(Frame {
-            function: self.text(process, process.pointer(code, layout.name)?),
-            line: lines::line_of(&table, first_line, index).filter(|&line| line > 0).or(Some(first_line)),
-            declared: Some(first_line),
-            offset: bytecode,
-            is_standard: is_standard(&file),
-            file: Some(file),
-            ..Frame::default()
-        })
+    fn objects<'a>(&'a self, process: &'a Process<'a>) -> Objects<'a> {
+        Objects { process, layout: &self.layout, minor: self.minor }
     }
 
     /// The addresses of the frames of a thread state, innermost first.
@@ -152,7 +109,7 @@ impl Runtime {
                 calls.push(Call { anchor: frame, frames: std::mem::take(&mut frames) });
                 continue;
             }
-            frames.extend(self.frame(process, frame));
+            frames.extend(self.objects(process).frame(frame));
             if self.minor == 11 && process.number(frame, self.layout.entry_mark, 1) == Some(1) {
                 calls.push(Call { anchor: record, frames: std::mem::take(&mut frames) });
                 record = process.word(record, 16).unwrap_or(0);
@@ -187,7 +144,7 @@ impl Runtime {
     /// The innermost frame of `thread`, unless it belongs to the standard library.
     pub(crate) fn users_frame(&self, process: &Process<'_>, thread: &NativeThread) -> Option<Frame> {
         let frame = self.frames(process, self.state_of(process, thread)?).find(|&it| !self.is_marker(process, it))?;
-        self.frame(process, frame).filter(|frame| !frame.is_standard)
+        self.objects(process).frame(frame).filter(|frame| !frame.is_standard)
     }
 
     pub(crate) fn threads(&self, process: &Process<'_>) -> Vec<LogicalThread> {
