@@ -120,6 +120,10 @@ fn each_tokio_task_has_its_await() {
     )
     .expect_code(0);
     expect(&site, "relive record -o U ./t; relive locks U", 0, &["task ", &line("is slow"), "Undecided"]);
+    site.run("cp \"$GUESTS\"/languages/full_pool.rs src/main.rs; cargo build --offline").expect_code(0);
+    let queued = format!("main.rs:{}", line_of("languages/full_pool.rs", "never starts"));
+    let report = expect(&site, "relive record -o V target/debug/p; relive locks V", 0, &["task 4 is queued", &queued]);
+    assert!(report.matches("is queued").count() == 1 && !report.contains("likewise"), "{report}");
 }
 
 #[test(full)]

@@ -1,10 +1,11 @@
 //! Rust: the mutexes of the standard library, the thread of the test harness, and tokio's tasks.
 
-use crate::process::{NativeThread, Process, Region, receiver};
+use crate::process::{NativeThread, Process, receiver};
 use crate::{Lock, LockState, LockWord, LogicalThread, Role, Wait};
 use relive_debuginfo::frames::{is_dependency, is_system};
 use relive_debuginfo::names::Frame;
 use relive_debuginfo::stacks::RawModule;
+use std::collections::HashMap;
 
 /// The function that polls a task of one type. The vtable of such tasks begins with it.
 const POLL: &str = "tokio::runtime::task::raw::poll";
@@ -12,10 +13,9 @@ const POLL: &str = "tokio::runtime::task::raw::poll";
 const VTABLE: u64 = 16;
 const TASK_ALIGNMENT: u64 = 64;
 /// Bits of that state.
+const IS_RUNNING: u64 = 0b1;
 const IS_RUNNING_OR_NOTIFIED: u64 = 0b101;
 const IS_COMPLETE: u64 = 0b10;
-/// A larger mapping is not searched for tasks. It is nearly always a reservation or a file.
-const HEAP_BYTES_MAX: u64 = 1 << 32;
 
 fn has_frame(stack: &[Frame], is_wanted: impl Fn(&str) -> bool) -> bool {
     stack.iter().filter_map(|frame| frame.function.as_deref()).any(is_wanted)
@@ -44,30 +44,31 @@ fn at_await(name: String, stack: Vec<Frame>) -> LogicalThread {
     }
 }
 
-fn is_searched(region: &Region) -> bool {
-    region.range.end - region.range.start <= HEAP_BYTES_MAX
+fn unstarted(id: u64, is_blocking: bool, stack: Vec<Frame>) -> LogicalThread {
+    let description = if is_blocking { "is queued for a thread of the blocking pool" } else { "waits to be started" };
+    let wait = Wait::Others { class: "queue", name: String::new(), description: description.to_owned() };
+    LogicalThread { name: format!("task {id}"), stack, wait, ..Default::default() }
 }
 
 /// The tasks whose code is in `module`. tokio's own lists differ from version to version, so this looks for their vtables.
 fn tasks(process: &Process<'_>, module: &RawModule) -> Vec<LogicalThread> {
-    let addresses_of = |regions: &[_], words: &[u64]| {
-        let patterns: Vec<[u8; 8]> = words.iter().map(|word| word.to_le_bytes()).collect();
-        if patterns.is_empty() {
-            Vec::new()
-        } else {
-            process.search(regions, &patterns.iter().map(|it| &it[..]).collect::<Vec<_>>())
-        }
-    };
     let symbols = &process.image.symbols;
-    let vtables = addresses_of(&process.constants_of(module), &symbols.instances(module.start, POLL));
-    let mut heap = process.halted.regions();
-    heap.retain(|region| region.is_writable && is_searched(region));
-    let headers = addresses_of(&heap, &vtables).into_iter().map(|field| field.wrapping_sub(VTABLE));
+    let vtables = process.addresses_of(&process.constants_of(module), &symbols.instances(module.start, POLL));
+    let headers = process.addresses_of(&process.heap(), &vtables).into_iter().map(|field| field.wrapping_sub(VTABLE));
     let read = |address, size: u64| process.number(address, 0, size.min(8) as usize);
+    let stacks = if vtables.is_empty() { Vec::new() } else { process.stacks() };
+    let mut lines = HashMap::new();
     let task = |header: u64| {
         let state = process.word(header, 0).filter(|state| state & IS_COMPLETE == 0)?;
         let poll = process.word(process.word(header, VTABLE)?, 0)?;
-        let (id, stack) = symbols.task(poll, header, &read)?;
+        let Some((id, stack)) = symbols.task(poll, header, &read) else {
+            // A task is built on a stack, where a copy of its first state may remain.
+            if state & IS_RUNNING != 0 || stacks.iter().any(|stack| stack.contains(&header)) {
+                return None;
+            }
+            let task = symbols.unstarted_task(poll, header, &read, &mut lines)?;
+            return Some((task.id, unstarted(task.id, task.is_blocking, task.stack)));
+        };
         let mut task = at_await(format!("task {id}"), stack);
         if state & IS_RUNNING_OR_NOTIFIED != 0 {
             task.wait = Wait::Running;
@@ -114,7 +115,7 @@ pub(crate) fn threads(process: &Process<'_>) -> Vec<LogicalThread> {
         all.push(LogicalThread::unread_tasks(
             "relive has found no tokio task; it misses dropped ones, and those without debug information",
         ));
-    } else if has_tokio && process.halted.regions().iter().any(|region| region.is_writable && !is_searched(region)) {
+    } else if has_tokio && process.halted.regions().iter().any(|region| region.is_writable && !region.is_searched()) {
         all.push(LogicalThread::unread_tasks("relive does not look for tokio's tasks in mappings of over 4 GiB"));
     }
     all
