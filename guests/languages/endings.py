@@ -26,7 +26,7 @@ def group():
     try:
         os.stat("/missing")
     except OSError as error:
-        raise ExceptionGroup("all", [ExceptionGroup("inner", [first]), error]) from None  # noqa: F821
+        raise ExceptionGroup("all", [ExceptionGroup("inner", [first]), error]) from None
 
 
 def cause():
