@@ -36,7 +36,7 @@ use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::{Finish, Inspector};
 use relive_checkpoints::note::Note;
 use relive_debuginfo::names::lookup::LookupError;
-use relive_languages::{Language, exceptions};
+use relive_languages::Language;
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::Outcome;
 use relive_session::replay::Replayer;
@@ -46,9 +46,6 @@ use relive_trace::layout::fatal::is_crash_signal;
 pub use report::{Action, Chain, Computation, End, Explanation, Failure, Link, Operand, Received, Rule, Site};
 pub use sent::{Sent, follow_sent, outstanding};
 use std::cell::RefCell;
-use std::fs::File;
-use std::os::unix::fs::FileExt;
-use std::sync::Arc;
 use std::time::Instant;
 pub use text::Detail;
 pub use visited::{Scene, scene_at};
@@ -156,25 +153,10 @@ pub fn explain(replayer: Replayer, question: &Question<'_>) -> Result<Explanatio
         return Err(WhyError::NeedsInputs);
     }
     let mut replayer = logical::for_process(replayer, question.process.number)?;
-    let output = Arc::new(tempfile::tempfile().map_err(EngineError::from)?);
-    if matches!(question.process.outcome, Some(Outcome::Exited(1..))) {
-        replayer.instrument_mut().output = Some(Arc::clone(&output));
-    }
+    logical::exit::prepare(&mut replayer, question)?;
     let mut explanation = explain_selected(&replayer, question)?;
-    if let (Some(language), Failure::Exit) = (explanation.language, explanation.failure) {
-        explanation.exception = exceptions::last_printed(language, &end_of(&output).map_err(EngineError::from)?);
-    }
     forked::extend(replayer, &mut explanation, question)?;
     Ok(explanation)
-}
-
-/// The last of the text in `file`.
-fn end_of(file: &File) -> std::io::Result<String> {
-    const BYTES_MAX: u64 = 1 << 20;
-    let length = file.metadata()?.len();
-    let mut bytes = vec![0; length.min(BYTES_MAX) as usize];
-    file.read_exact_at(&mut bytes, length.saturating_sub(BYTES_MAX))?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn explain_selected(replayer: &Replayer, question: &Question<'_>) -> Result<Explanation, WhyError> {
@@ -237,6 +219,9 @@ fn examine<'a>(
         Err(unreadable) => (None, vec![unreadable.to_string()]),
     };
     let language = layout.language();
+    let exit = logical::exit::explain(replayer, &mut inspector, reader.as_ref(), language)?;
+    notes.extend(exit.note);
+    let is_interpreted = exit.exception.is_some() || matches!(language, Some(Language::Python | Language::Java));
     let namer = Namer::new(replayer.recording(), &layout, &options, reader);
     let past = &mut Past::new(inspector, layout);
     let start = match ending {
@@ -248,12 +233,12 @@ fn examine<'a>(
         Ending::UnhandledSignal(signal) => start::of_signal(past, &namer, last, &last, signal)?,
         Ending::Other(Failure::Panic) if let Some(start) = go::of_fault(past, &namer, &last)? => start,
         // Their lines and their variables are not those of the machine code that exits.
-        Ending::Other(failure) if matches!(language, Some(Language::Python | Language::Java)) => {
+        Ending::Other(failure) if is_interpreted => {
             start::Start { failure, step: last, suspect: start::Suspect::Nothing }
         }
         Ending::Other(failure) => start::without_signal(past, &namer, &last, failure, entry)?,
     };
-    let site = namer.site(past, start.step.at)?;
+    let site = namer.site(past, exit.call.unwrap_or(start.step.at))?;
     let has_threads = replayer.recording().process(question.process.number).is_some_and(|it| it.threads.len() > 1);
     let mut chains = Vec::new();
     if let Some(text) = question.value {
@@ -276,10 +261,10 @@ fn examine<'a>(
     }
     let sites = chains.iter().flat_map(|chain| &chain.links).map(|link| &link.site).chain([&site]);
     let modules: Vec<&str> = sites.filter_map(|site| site.place.module.as_deref()).collect();
-    if start.failure != Failure::Exit || !matches!(language, Some(Language::Python | Language::Java)) {
+    if start.failure != Failure::Exit || !is_interpreted {
         notes.extend(namer.symbols().advice().into_iter().filter(|note| modules.iter().any(|it| note.starts_with(it))));
     }
-    Ok(Explanation { arguments, language, failure: start.failure, site, exception: None, chains, notes })
+    Ok(Explanation { arguments, language, failure: start.failure, site, exception: exit.exception, chains, notes })
 }
 
 /// Halts the process at its fatal signal, its last panic or its last system call.

@@ -44,7 +44,7 @@ pub fn has_rust(path: &Path) -> bool {
     const SOURCES: &[u8] = b"library/std/src/";
     let found = elf::with_elf(path, |file| {
         let constants = file.section_by_name(".rodata").and_then(|section| section.data().ok()).unwrap_or_default();
-        constants.windows(SOURCES.len()).any(|text| text == SOURCES)
+        memchr::memmem::find(constants, SOURCES).is_some()
     });
     found == Some(true)
 }

@@ -42,9 +42,7 @@ impl Cause {
                     all["failure"] = failure(explanation.failure, &explanation.site);
                 }
                 if let Some(exception) = &explanation.exception {
-                    let place = relive_debuginfo::frames::user_frame(&exception.stack).map(frame_json);
-                    let stack: Value = exception.stack.iter().map(frame_json).collect();
-                    all["exception"] = json!({ "text": exception.text, "place": place, "stack": stack });
+                    all["exception"] = crate::logical::exit::report::json(exception, frame_json);
                 }
                 all["chains"] = explanation.chains.iter().map(|it| chain(self, it)).collect();
                 all["notes"] = json!(explanation.notes);

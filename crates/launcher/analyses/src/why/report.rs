@@ -15,7 +15,7 @@ pub struct Explanation {
     pub arguments: Option<Vec<OsString>>,
     /// The language of its runtime, if it has one.
     pub language: Option<Language>,
-    /// The last exception that it has printed, if it is in Python or Java and has exited with an error.
+    /// The exception behind its exit status, in Python, Java or JavaScript.
     pub exception: Option<Exception>,
     /// What went wrong.
     pub failure: Failure,

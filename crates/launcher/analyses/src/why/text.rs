@@ -3,9 +3,9 @@
 mod chain;
 
 use super::{Action, Cause, End, Explanation, Failure, Finding, Site};
+use crate::logical::exit::report;
 use relive_debuginfo::frames;
 use relive_languages::Language;
-use relive_languages::exceptions::Exception;
 use relive_processes::launch::signals;
 use relive_processes::launch::supervise::Outcome;
 use relive_processes::shell;
@@ -81,7 +81,8 @@ impl Cause {
             None => "End of the recording".to_owned(),
         };
         if let Some(exception) = &explanation.exception {
-            return describe_exception(&ending, exception, detail, lines);
+            let describe = if detail == Detail::Full { report::lines } else { report::short_lines };
+            return lines.extend(describe(&ending, site, exception));
         }
         lines.push(format!("{ending}: {}", sentence(site, &what_failed(*failure))));
         if detail == Detail::Full {
@@ -144,25 +145,6 @@ impl Cause {
                 }
             }
         }
-    }
-}
-
-fn describe_exception(ending: &str, exception: &Exception, detail: Detail, lines: &mut Vec<String>) {
-    let own = relive_timeline::shown_frames(exception.stack.iter().cloned());
-    let Some(place) = own.iter().find(|it| !frames::is_dependency(it)).or(own.first()).or(exception.stack.first())
-    else {
-        return;
-    };
-    let text: String = exception.text.chars().take(SOURCE_CHARACTERS_MAX).collect();
-    lines.push(format!(
-        "{ending}: the last exception that the program printed was raised at {}",
-        frames::describe(place)
-    ));
-    lines.push(format!("    {text}"));
-    if detail == Detail::Full {
-        lines.extend(frames::source_line(place).zip(place.line).map(|(text, line)| format!("    {line:>4} | {text}")));
-        let callers = own.iter().skip_while(|&frame| frame != place).skip(1).take(CALLERS_MAX);
-        lines.extend(callers.map(|frame| format!("    called from {}", frames::describe(frame))));
     }
 }
 

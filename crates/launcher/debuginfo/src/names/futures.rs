@@ -3,6 +3,8 @@
 //! The debug information describes the future of an `async fn` as an enum with a variant for each `await`. The variant is
 //! declared on that line, and its member `__awaitee` is the future that it waits for.
 
+mod unstarted;
+
 use super::dwarf::{Entries, Entry};
 use super::{Frame, Symbols, demangle, locals, lookup};
 use crate::stacks::RawStack;
@@ -79,16 +81,16 @@ impl<'a> Walk<'_, 'a> {
     }
 
     /// The names of the namespaces around `entry`.
-    fn scope(&self, entry: &Entry<'a>) -> Option<String> {
+    fn namespaces(&self, entry: &Entry<'a>) -> Option<Vec<String>> {
         let mut names = Vec::new();
         let mut outer =
             entry.sibling(entry.unit.header.entries(&entry.unit.abbreviations).next_dfs().ok()??.1.offset());
         loop {
             outer = outer.children().into_iter().take_while(|child| child.offset <= entry.offset).last()?;
             if outer.offset == entry.offset {
-                return Some(names.join("::"));
+                return Some(names);
             }
-            names.extend(self.entries.name(&outer).filter(|name| !name.starts_with('{')));
+            names.extend(self.entries.name(&outer));
         }
     }
 
@@ -104,8 +106,9 @@ impl<'a> Walk<'_, 'a> {
         let parts =
             [variant.unit.comp_dir.map(|it| it.to_string_lossy().into_owned()), file.directory(header).and_then(text)];
         let path: std::path::PathBuf = parts.into_iter().flatten().chain(text(file.path_name())).collect();
+        let scope = self.namespaces(future).map(|names| names.into_iter().filter(|name| !name.starts_with('{')));
         Some(Frame {
-            function: self.scope(future),
+            function: scope.map(|names| names.collect::<Vec<_>>().join("::")),
             file: Some(path.to_string_lossy().into_owned()),
             line: variant.number(gimli::DW_AT_decl_line)?.try_into().ok(),
             ..Frame::default()
@@ -161,12 +164,17 @@ impl<'a> Walk<'_, 'a> {
         scope.children().into_iter().flat_map(of_child).collect()
     }
 
-    /// Walks the task at `address`, and returns its id. `poll` has a variable that points to a task of the right type.
-    fn task(&mut self, poll: &Entry<'a>, address: u64) -> Option<u64> {
+    /// The future and the id of the task at `address`. `poll` has a variable that points to a task of the right type.
+    fn core(&self, poll: &Entry<'a>, address: u64) -> Option<Value<'a>> {
         let is_harness = |variable: &Entry<'a>| self.entries.name(variable).as_deref() == Some("harness");
         let harness = Value { of: self.type_of(&Self::variables(poll).into_iter().find(is_harness)?)?, address: 0 };
         let pointer = self.member(&self.member(&harness, "cell")?, "pointer")?;
-        let core = self.member(&Value { of: self.type_of(&pointer.of)?, address }, "core")?;
+        self.member(&Value { of: self.type_of(&pointer.of)?, address }, "core")
+    }
+
+    /// Walks the task at `address`, and returns its id.
+    fn task(&mut self, poll: &Entry<'a>, address: u64) -> Option<u64> {
+        let core = self.core(poll, address)?;
         self.enter(&self.member(&core, "stage")?, DEPTH_MAX)?;
         (self.read)(self.member(&core, "task_id")?.address, 8)
     }

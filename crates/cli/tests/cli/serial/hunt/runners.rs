@@ -47,7 +47,12 @@ fn pytest() {
     needs::program("pytest").require();
     let sandbox = Sandbox::new();
     succeeds(&sandbox, "cp \"$GUESTS\"/hunt/test_sleep.py .");
-    recipe(&sandbox, "pytest", "sleep", &["the program exited with 1", "raised at test_sleep.py:"]);
+    recipe(
+        &sandbox,
+        "pytest",
+        "sleep",
+        &["the program exited with 1", "raised at test_the_worker_is_done() test_sleep.py:"],
+    );
     assert!(shell(&sandbox, "$RELIVE replay").stdout.contains("assert [] == [1]"));
 }
 
