@@ -31,7 +31,7 @@ const FOLDERS: &[(&str, Group, &str)] = &[
     (
         "crates/launcher/",
         Group::Launcher,
-        "spool libc-table debuginfo processes languages race-reports timeline store binaries control-block \
+        "spool libc-table debuginfo sources processes languages race-reports timeline store binaries control-block \
          library-session session checkpoints analyses logpoints hunt gdb",
     ),
     ("crates/", Group::Launcher, "cli"),

@@ -30,6 +30,8 @@ const FORBID_UNSAFE: &[&str] = &[
     "crates/shared/mpi-table/src/lib.rs",
     "crates/tape/src/lib.rs",
     "crates/launcher/debuginfo/src/lib.rs",
+    "crates/launcher/logpoints/src/lib.rs",
+    "crates/launcher/sources/src/lib.rs",
     "crates/launcher/store/src/lib.rs",
     "crates/launcher/binaries/src/lib.rs",
     "crates/launcher/session/src/lib.rs",

@@ -25,8 +25,8 @@ libraries, so keep the trace. The exit status is 125 if the replay does not get 
 pub(crate) struct CoreArgs {
     /// The trace: a folder, a packed trace, or a name in the trace folder [default: the latest]
     trace: Option<PathBuf>,
-    /// Stop at this position, as `relive why` prints it [default: the crash, the exit, or the end of the recording]
-    #[arg(long, value_name = "POSITION", value_parser = parse_position)]
+    /// Stop at this position, as `relive why` or `relive log` prints it [default: the crash, the exit, or the end of the recording]
+    #[arg(long, value_name = "POSITION", value_parser = position::parse_argument)]
     at: Option<Moment>,
     /// The file to create
     #[arg(short, long, value_name = "FILE", default_value = "core")]
@@ -46,10 +46,6 @@ pub(crate) struct CoreArgs {
     /// Print only errors
     #[arg(short, long)]
     quiet: bool,
-}
-
-fn parse_position(text: &str) -> Result<Moment, &'static str> {
-    position::parse(text.trim_matches(['[', ']'])).ok_or("a position has the form 812:401a2c")
 }
 
 /// Writes the file and returns the exit status.

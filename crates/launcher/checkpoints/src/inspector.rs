@@ -1,7 +1,6 @@
 //! Lets `relive why` visit the moments of one process, and search its past.
 
 pub mod walk;
-mod next_hit;
 
 use crate::EngineError;
 use crate::halt::{self, Halt};

@@ -1,7 +1,7 @@
-//! Reads the debug information and the source files of a program.
+//! Reads the debug information of a program.
 //!
 //! [`locate`] unwinds the [`stacks`] that a process has saved, and [`names`] gives their functions, lines and variables.
-//! [`sources`] finds and reads source files. This crate knows nothing of traces or races, and it prints nothing.
+//! This crate knows nothing of traces or races, and it prints nothing.
 #![forbid(unsafe_code)]
 
 pub mod code;
@@ -10,5 +10,4 @@ pub mod go;
 pub mod locate;
 pub mod names;
 pub mod runtime_file;
-pub mod sources;
 pub mod stacks;

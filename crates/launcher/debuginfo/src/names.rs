@@ -26,7 +26,7 @@ use crate::stacks::{RawModule, RawStack};
 pub use addr2line::Location;
 pub use atomics::{AtomicRange, is_atomic_operation};
 pub use debug_info::{AtomicName, DebugInfo, LineRow, LineTable};
-pub use elf::{ElfBytes, hex};
+pub use elf::{ElfBytes, hex, with_elf};
 use elf::{Image, ImageError, Symbol};
 pub use flags::shared_flag;
 use frame::Declarations;
@@ -38,15 +38,14 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use typing::Units;
-pub(crate) use units::CompiledFile;
-pub use units::{Language, SourceUnit};
+pub use units::{CompiledFile, Language, SourceUnit};
 use variables::{StorageClass, Variable};
 
 /// The folder in which distributions install separate debug information.
 pub const DEBUG_ROOT: &str = "/usr/lib/debug";
 
 /// Calls `visit` with each compilation unit of the file at `path` that is in C, C++ or Rust.
-pub(crate) fn source_units(path: &Path, roots: &[PathBuf], mut visit: impl FnMut(&SourceUnit)) {
+pub fn source_units(path: &Path, roots: &[PathBuf], mut visit: impl FnMut(&SourceUnit)) {
     let Some(debug) = elf::debug(path, roots) else { return };
     let units = debug.entries().unit_starts().into_iter().filter_map(|offset| units::read(&debug, offset));
     units.filter(|unit| unit.language != Language::Other).for_each(|unit| visit(&unit));

@@ -70,7 +70,7 @@ impl Exception {
     /// The frames from the innermost to the outermost one of the user's code, or else of an installed package, without those
     /// of the standard library. If there are only those, the innermost.
     pub fn shown_frames(&self) -> Vec<&Frame> {
-        let is_own = |frame: &&Frame| !is_dependency(frame) && !node::is_dependency(frame);
+        let is_own = |frame: &&Frame| !is_dependency(frame);
         let shown: Vec<&Frame> = self.stack.iter().filter(|frame| !is_system(frame)).collect();
         match shown.iter().position(is_own).zip(shown.iter().rposition(is_own)) {
             Some((first, last)) => shown[first..=last].to_vec(),

@@ -1,6 +1,6 @@
 //! Classifies an instruction's memory access as plain, relaxed, ordering or undecided.
 //!
-//! The instruction itself is asked first, then the debug information, and the [source](relive_debuginfo::sources) only for what
+//! The instruction itself is asked first, then the debug information, and the [source](relive_sources) only for what
 //! those leave open. Each binary, compilation unit and source file is read once, and each answer is cached.
 
 mod loads;
@@ -13,8 +13,8 @@ use iced_x86::{Instruction, InstructionInfoFactory, OpAccess, OpKind};
 use relive_debuginfo::code::{CodeFile, is_locked, is_of_system, is_system_library};
 use relive_debuginfo::frames::plain;
 use relive_debuginfo::names::{Frame, Language, SourceUnit, Symbols, base_name, current_path, is_atomic_operation};
-use relive_debuginfo::sources::{Binary, Lacking, Moves, Unusable, is_library};
 use relive_debuginfo::stacks::RawModule;
+use relive_sources::{Binary, Lacking, Moves, Unusable, is_library};
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashMap;
 

@@ -4,8 +4,8 @@
 //! information, and the reader knows nothing of how races are found. [`crate::wire`] defines the encoding.
 
 pub use crate::segments::{RawSegments, RawStored};
-use relive_debuginfo::sources::Lacking;
 use relive_debuginfo::stacks::{RawModule, RawStack};
+use relive_sources::Lacking;
 use std::collections::BTreeMap;
 
 /// The thread number for an unknown thread, and for the first thread's creator.

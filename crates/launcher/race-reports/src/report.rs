@@ -18,7 +18,7 @@ use crate::raw::{
 };
 use crate::suppressions::{self, Subject, Suppressions};
 use relive_debuginfo::names::{DEBUG_ROOT, DebugCache, Frame, Global, Local, Scalar};
-use relive_debuginfo::sources::{Lacking, Sources};
+use relive_sources::{Lacking, Sources};
 use relive_trace::races::DESCRIPTORS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

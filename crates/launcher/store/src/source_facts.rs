@@ -4,7 +4,7 @@
 
 use crate::saved_files::{self, SavedFiles};
 use relive_debuginfo::names::DEBUG_ROOT;
-use relive_debuginfo::sources::{Facts, Sources};
+use relive_sources::{Facts, Sources};
 use relive_trace::recording::Recording;
 use std::collections::BTreeMap;
 use std::fs;

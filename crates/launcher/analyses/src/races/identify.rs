@@ -10,12 +10,12 @@ use super::queries::QueryServer;
 use super::scratch::Scratch;
 use super::{Pass, WatchedLines, add_variable, reached_end};
 use relive_debuginfo::names::base_name;
-use relive_debuginfo::sources::Lacking;
 use relive_debuginfo::stacks::RawModule;
 use relive_race_reports::classify::{Class, Classifier};
 use relive_race_reports::raw::{Certainty, RawRace, RawReport};
 use relive_race_reports::{Options, Report, images};
 use relive_session::replay::{Ending, ReplayError, Replayed};
+use relive_sources::Lacking;
 use relive_trace::control::flag;
 use std::collections::{BTreeMap, BTreeSet};
 

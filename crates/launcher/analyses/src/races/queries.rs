@@ -1,13 +1,13 @@
 //! Answers the race detector's queries about instructions (`relive_trace::races::queries`), in a thread that lasts for
 //! all passes of an analysis.
 
-use relive_debuginfo::sources::Lacking;
 use relive_debuginfo::stacks::RawModule;
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::procfs;
 use relive_race_reports::Options;
 use relive_race_reports::classify::{Class, Classifier};
 use relive_session::replay::Replayer;
+use relive_sources::Lacking;
 use relive_store::recorded_paths::RecordedPaths;
 use relive_store::source_facts;
 use relive_trace::races::queries::{ATOMIC_MOVES, CHUNK_BYTES, END, HEADER_WORDS, Meaning, NO_LINES, SOCKET};

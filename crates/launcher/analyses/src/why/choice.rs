@@ -184,10 +184,11 @@ impl Evidence<'_> {
             (_, Rule::Extreme) if value.abs() < 1.0 => Symptom::Small,
             (_, Rule::Extreme) if self.symptom != Symptom::Huge => Symptom::Large,
             (_, Rule::Dominant | Rule::Larger | Rule::Added) => self.symptom_of_term(value),
-            (Kind::Function(_), _) | (_, Rule::Zero | Rule::NotFinite) => Symptom::Unknown,
             (Kind::Quotient, _) if choice.index == 1 => Symptom::Unknown,
             // What is far from a constant need not be large.
-            (Kind::Sum | Kind::Difference, Rule::Variable) => Symptom::Unknown,
+            (Kind::Sum | Kind::Difference, Rule::Variable)
+            | (Kind::Function(_), _)
+            | (_, Rule::Zero | Rule::NotFinite) => Symptom::Unknown,
             _ if self.symptom == Symptom::Negative && value >= 0.0 => Symptom::Unknown,
             _ if self.symptom == Symptom::Flag && !self.kind.is_bitwise() => Symptom::Unknown,
             _ => self.symptom,

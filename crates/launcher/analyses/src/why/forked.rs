@@ -37,7 +37,7 @@ pub(super) fn extend(
                 }
                 Err(interrupted @ WhyError::Interrupted(_)) => return Err(interrupted),
                 Err(error) => {
-                    explanation.notes.push(format!("the value was not followed into process {parent}: {error}"))
+                    explanation.notes.push(format!("the value was not followed into process {parent}: {error}"));
                 }
             }
             child = parent;

@@ -1,6 +1,6 @@
-//! Lets `relive log` halt at each of many traps, in their order. Nothing here reads `/proc/PID/maps`, or goes back.
+//! Moves an [`Inspector`] forwards from one trap to the next. Nothing here goes back.
 
-use super::{Inspector, must_stop};
+use super::{Inspector, Step, must_stop};
 use crate::EngineError;
 use crate::note::Note;
 use crate::pass::Traps;
@@ -46,6 +46,17 @@ impl<'a> Inspector<'a> {
             _ => {}
         }
         Ok(Some(stop))
+    }
+
+    /// Goes on to the next execution of one of `instructions`. `None` if there is none before `limit`.
+    pub fn next_hit(&mut self, instructions: &[u64], limit: Moment) -> Result<Option<Step>, EngineError> {
+        let traps = Traps { breakpoints: instructions.iter().copied().collect(), ..Traps::NONE };
+        while self.stop()?.at < limit {
+            if self.next_stop(&traps, limit)?.ok_or(EngineError::Unrepeatable)?.reason == Reason::Breakpoint {
+                return self.present().map(Some);
+            }
+        }
+        Ok(None)
     }
 
     /// Fails if the user has asked to stop. [`Self::next_stop`] checks that only while it waits.

@@ -252,7 +252,7 @@ pub(crate) fn section(elf: &Elf<'_>, name: &str) -> Vec<u8> {
 }
 
 /// Parses the ELF file at `path` and passes it to `read`; `None` if that fails.
-pub(crate) fn with_elf<T>(path: &Path, read: impl FnOnce(&Elf<'_>) -> T) -> Option<T> {
+pub fn with_elf<T>(path: &Path, read: impl FnOnce(&Elf<'_>) -> T) -> Option<T> {
     let file = ReadCache::new(File::open(path).ok()?);
     let elf = Elf::parse(&file).ok()?;
     Some(read(&elf))

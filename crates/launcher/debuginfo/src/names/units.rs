@@ -1,4 +1,4 @@
-//! Reads what a compilation unit says about its source files, so that [`crate::sources`] can recognise them.
+//! Reads what a compilation unit says about its source files, so that `relive-sources` can recognise them.
 
 use super::dwarf::{Debug, Entry, Slice};
 use gimli::{AttributeValue, ColumnType, FileEntry, LineProgramHeader, UnitRef};
@@ -23,27 +23,29 @@ pub enum Language {
 #[derive(Debug)]
 pub struct SourceUnit {
     /// Its offset in `.debug_info`.
-    pub(crate) offset: usize,
+    pub offset: usize,
     /// The language of its source.
     pub language: Language,
     /// Whether gcc has compiled it.
     pub is_from_gcc: bool,
     /// The compiler's working directory.
-    pub(crate) folder: String,
+    pub folder: String,
     /// By the paths that frames have.
-    pub(crate) files: BTreeMap<String, CompiledFile>,
+    pub files: BTreeMap<String, CompiledFile>,
 }
 
 /// A source file as the compiler saw it.
 #[derive(Debug, Default)]
-pub(crate) struct CompiledFile {
-    pub(crate) md5: Option<[u8; 16]>,
+pub struct CompiledFile {
+    /// Its checksum, if the compiler has noted one.
+    pub md5: Option<[u8; 16]>,
     /// The lines and columns of code and of inlined calls. Empty for [`Language::Other`].
-    pub(crate) positions: BTreeSet<(u32, u32)>,
+    pub positions: BTreeSet<(u32, u32)>,
 }
 
 impl CompiledFile {
-    pub(crate) fn has_code_in(&self, lines: &RangeInclusive<u32>) -> bool {
+    /// Whether one of `lines` has code.
+    pub fn has_code_in(&self, lines: &RangeInclusive<u32>) -> bool {
         self.positions.range((*lines.start(), 0)..).next().is_some_and(|(line, _)| lines.contains(line))
     }
 }

@@ -20,10 +20,6 @@ use relive_debuginfo::stacks::RawModule;
 
 const FRAME_PREFIX: &str = "    at ";
 
-pub(super) fn is_dependency(frame: &Frame) -> bool {
-    frame.file.as_ref().is_some_and(|file| file.contains("/node_modules/"))
-}
-
 /// An ES module is named by its URL.
 fn path_of(name: &str) -> String {
     let Some(encoded) = name.strip_prefix("file://") else { return name.to_owned() };

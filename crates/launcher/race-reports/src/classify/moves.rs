@@ -6,7 +6,7 @@
 use super::{Class, Classifier, Shape, shape};
 use iced_x86::{Instruction, Register};
 use relive_debuginfo::names::{Frame, Location, base_name};
-use relive_debuginfo::sources::is_library;
+use relive_sources::is_library;
 use std::ops::Range;
 
 /// Unoptimised code for one atomic operation has more accesses than this, most of them to its own frame.

@@ -11,7 +11,7 @@ use crate::raw::{AccessKind, Certainty, RaceKind};
 use relive_debuginfo::code::is_system_library;
 use relive_debuginfo::frames::is_system_module;
 use relive_debuginfo::names::{Frame, ScalarKind};
-use relive_debuginfo::sources::Lacking;
+use relive_sources::Lacking;
 use std::collections::BTreeSet;
 
 /// Makes the races possible ones whose accesses could both be atomic, and returns them. Gives each possible race its

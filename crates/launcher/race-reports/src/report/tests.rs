@@ -10,8 +10,8 @@ use crate::raw::{
 use crate::report::{Object, Race, atomics, grouping};
 use crate::suppressions::Suppressions;
 use relive_debuginfo::names::{Frame, Global, Local};
-use relive_debuginfo::sources::{Lacking, Unusable};
 use relive_debuginfo::stacks::{RawModule, RawStack};
+use relive_sources::{Lacking, Unusable};
 
 fn access(thread: u32, addresses: &[u64]) -> RawAccess {
     let stack = RawStack::of_access(addresses.to_vec());

@@ -7,7 +7,7 @@
 use super::headers::{Reach, Search};
 use super::statements::{Statement, each_statement};
 use relive_debuginfo::names::{AtomicName, is_atomic_operation};
-use relive_debuginfo::sources::{directives, read_source};
+use relive_sources::{directives, read_source};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 

@@ -4,9 +4,9 @@
 
 use super::marks;
 use relive_debuginfo::names::{Language, LineTable};
-use relive_debuginfo::sources::includes::{HeaderSearch, SYSTEM_FOLDERS};
-use relive_debuginfo::sources::tokens::{Syntax, Token, tokens};
-use relive_debuginfo::sources::{directives, read_source};
+use relive_sources::includes::{HeaderSearch, SYSTEM_FOLDERS};
+use relive_sources::tokens::{Syntax, Token, tokens};
+use relive_sources::{directives, read_source};
 use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 

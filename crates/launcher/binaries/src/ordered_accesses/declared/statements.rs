@@ -1,6 +1,6 @@
 //! Splits C and C++ source into statements, without preprocessing it.
 
-use relive_debuginfo::sources::tokens::{Kind, Syntax, Token, tokens};
+use relive_sources::tokens::{Kind, Syntax, Token, tokens};
 use std::ops::RangeInclusive;
 
 /// An identifier.

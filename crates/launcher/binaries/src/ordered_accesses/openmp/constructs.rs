@@ -3,10 +3,10 @@
 //! The text is not preprocessed. A construct is found as a directive, in `_Pragma` or a macro's arguments, and through
 //! the name of a macro that stands for one. A line that is found in error only adds order.
 
-use relive_debuginfo::sources::directives::{self, Form};
-use relive_debuginfo::sources::includes::HeaderSearch;
-use relive_debuginfo::sources::read_source;
-use relive_debuginfo::sources::tokens::{Syntax, Token, tokens, words};
+use relive_sources::directives::{self, Form};
+use relive_sources::includes::HeaderSearch;
+use relive_sources::read_source;
+use relive_sources::tokens::{Syntax, Token, tokens, words};
 use relive_trace::control::rank::unseen;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};

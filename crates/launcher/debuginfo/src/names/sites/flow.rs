@@ -92,7 +92,9 @@ fn marks_at(marks: &[Mark], address: u64) -> Range<usize> {
 impl Flow {
     /// Decodes the function that has these file addresses. The first is its entry.
     pub(super) fn read(file: &CodeFile, ranges: &[Range<u64>]) -> Self {
-        let part = |range: &Range<u64>| (range.start, file.bytes(range.start, (range.end - range.start) as usize).unwrap_or_default());
+        let part = |range: &Range<u64>| {
+            (range.start, file.bytes(range.start, (range.end - range.start) as usize).unwrap_or_default())
+        };
         Self::of(ranges.iter().map(part).collect())
     }
 

@@ -87,7 +87,9 @@ fn add_unit(source: &Source<'_>, start: usize, wanted: Wanted<'_>, found: &mut B
         let mut addresses: Vec<u64> = own.iter().map(|row| row.address).collect();
         source.entries.each_code(start, |code| {
             let attribute = if code.inlined { gimli::DW_AT_call_line } else { gimli::DW_AT_decl_line };
-if source.entries.inherited(code.entry, attribute).and_then(|(_, line)| line.udata_value()) == Some(wanted.line) {
+            if source.entries.inherited(code.entry, attribute).and_then(|(_, line)| line.udata_value())
+                == Some(wanted.line)
+            {
                 addresses.extend(source.entries.ranges(code.entry).first().map(|range| range.start));
             }
         });
@@ -155,7 +157,8 @@ impl Line<'_> {
         let Wanted { file: path, line, values } = self.wanted;
         let Source { symbols, bias, .. } = *function.source;
         let is_header =
-            function.rows.iter().find(|row| row.address == function.entry()).is_some_and(|row| self.has(row)) || function.declared(0).is_some_and(|(of, own)| of == path && own == line);
+            function.rows.iter().find(|row| row.address == function.entry()).is_some_and(|row| self.has(row))
+                || function.declared(0).is_some_and(|(of, own)| of == path && own == line);
         let mut all = self.marks(function);
         if is_header {
             all.entry(0).or_default();

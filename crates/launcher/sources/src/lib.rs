@@ -4,6 +4,7 @@
 //! keeps with the trace, and which take precedence over the files from then on. That a file is unusable is not kept.
 //!
 //! Every reader of C and C++ source builds on [`tokens`], [`directives`] and [`includes`].
+#![forbid(unsafe_code)]
 
 pub mod directives;
 mod fences;
@@ -12,12 +13,12 @@ pub mod includes;
 mod operations;
 pub mod tokens;
 
-use crate::frames::{is_system, is_system_module};
-use crate::names::{CompiledFile, Frame, Language, SourceUnit, elf, source_units};
 use file::SourceFile;
 pub use file::read_source;
 use object::Object;
 pub use operations::{Moves, Operation};
+use relive_debuginfo::frames::{is_system, is_system_module};
+use relive_debuginfo::names::{CompiledFile, Frame, Language, SourceUnit, hex, source_units, with_elf};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -181,7 +182,7 @@ impl Sources {
         let status = path.metadata().ok()?;
         let original = self.copies.get(path.file_name()?).copied();
         let built = original.unwrap_or(file::time(status.mtime(), status.mtime_nsec()));
-        let id = elf::with_elf(path, |file| elf::hex(file.build_id().ok().flatten().unwrap_or_default()))?;
+        let id = with_elf(path, |file| hex(file.build_id().ok().flatten().unwrap_or_default()))?;
         Some(Binary { key: format!("{id}-{}-{}", status.len(), built.as_nanos()), built })
     }
 
