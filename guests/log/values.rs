@@ -1,4 +1,4 @@
-// Prints what `relive log` must list, as values.c does.
+//! Prints what `relive log` must list, as values.c does.
 // log: --calls mix --writes TOTAL
 use std::hint::black_box;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};

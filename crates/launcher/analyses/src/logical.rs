@@ -1,6 +1,6 @@
 //! Connects a replay with `relive-languages`: the logical threads at the present moment, and at the end of a hang.
 
-pub mod exit;
+pub(crate) mod exit;
 mod holders;
 
 use relive_checkpoints::EngineError;

@@ -8,6 +8,7 @@ mod cause;
 mod choice;
 mod condition;
 mod decision;
+mod exception;
 mod fatal_call;
 mod follow;
 mod forked;
@@ -153,7 +154,9 @@ pub fn explain(replayer: Replayer, question: &Question<'_>) -> Result<Explanatio
         return Err(WhyError::NeedsInputs);
     }
     let mut replayer = logical::for_process(replayer, question.process.number)?;
-    logical::exit::prepare(&mut replayer, question)?;
+    if question.at.is_none() {
+        logical::exit::prepare(&mut replayer, question.process.outcome)?;
+    }
     let mut explanation = explain_selected(&replayer, question)?;
     forked::extend(replayer, &mut explanation, question)?;
     Ok(explanation)

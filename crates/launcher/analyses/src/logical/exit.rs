@@ -1,10 +1,8 @@
 //! Finds the exception behind the exit status of a process.
 
 mod python;
-pub mod report;
 
 use super::{Reader, code_of};
-use crate::why::Question;
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::Inspector;
 use relive_languages::Language;
@@ -26,9 +24,9 @@ pub(crate) struct Exit {
     pub(crate) note: Option<String>,
 }
 
-/// Makes the replay keep the output, if `question` is about an exit with an error. Otherwise [`explain`] finds nothing.
-pub(crate) fn prepare(replayer: &mut Replayer, question: &Question<'_>) -> Result<(), EngineError> {
-    if question.at.is_none() && matches!(question.process.outcome, Some(Outcome::Exited(1..))) {
+/// Makes the replay keep the output, if `outcome` is an exit with an error. Otherwise [`explain`] finds nothing.
+pub(crate) fn prepare(replayer: &mut Replayer, outcome: Option<Outcome>) -> Result<(), EngineError> {
+    if matches!(outcome, Some(Outcome::Exited(1..))) {
         replayer.instrument_mut().output = Some(Arc::new(tempfile::tempfile()?));
     }
     Ok(())

@@ -42,7 +42,7 @@ impl Cause {
                     all["failure"] = failure(explanation.failure, &explanation.site);
                 }
                 if let Some(exception) = &explanation.exception {
-                    all["exception"] = crate::logical::exit::report::json(exception, frame_json);
+                    all["exception"] = super::exception::json(exception, frame_json);
                 }
                 all["chains"] = explanation.chains.iter().map(|it| chain(self, it)).collect();
                 all["notes"] = json!(explanation.notes);

@@ -2,8 +2,8 @@
 
 mod chain;
 
+use super::exception;
 use super::{Action, Cause, End, Explanation, Failure, Finding, Site};
-use crate::logical::exit::report;
 use relive_debuginfo::frames;
 use relive_languages::Language;
 use relive_processes::launch::signals;
@@ -81,7 +81,7 @@ impl Cause {
             None => "End of the recording".to_owned(),
         };
         if let Some(exception) = &explanation.exception {
-            let describe = if detail == Detail::Full { report::lines } else { report::short_lines };
+            let describe = if detail == Detail::Full { exception::lines } else { exception::short_lines };
             return lines.extend(describe(&ending, site, exception));
         }
         lines.push(format!("{ending}: {}", sentence(site, &what_failed(*failure))));

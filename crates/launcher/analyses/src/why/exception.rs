@@ -1,6 +1,6 @@
 //! An exception as lines of text, which the caller escapes, and as JSON.
 
-use crate::why::Site;
+use super::Site;
 use relive_debuginfo::frames;
 use relive_debuginfo::names::Frame;
 use relive_languages::exceptions::{Exception, Fate};
@@ -45,17 +45,17 @@ fn paragraphs(ending: &str, exit: &Site, exception: &Exception) -> Vec<Vec<Strin
 }
 
 /// The whole report. `ending` has the exit status.
-pub fn lines(ending: &str, exit: &Site, exception: &Exception) -> Vec<String> {
+pub(super) fn lines(ending: &str, exit: &Site, exception: &Exception) -> Vec<String> {
     paragraphs(ending, exit, exception).concat()
 }
 
 /// Two lines for each exception.
-pub fn short_lines(ending: &str, exit: &Site, exception: &Exception) -> Vec<String> {
+pub(super) fn short_lines(ending: &str, exit: &Site, exception: &Exception) -> Vec<String> {
     paragraphs(ending, exit, exception).into_iter().flat_map(|lines| lines.into_iter().take(2)).collect()
 }
 
 /// The key `exception` of `relive why --json`.
-pub fn json(exception: &Exception, frame: fn(&Frame) -> Value) -> Value {
+pub(super) fn json(exception: &Exception, frame: fn(&Frame) -> Value) -> Value {
     json!({
         "kind": exception.fate.name(),
         "text": exception.text,
