@@ -22,6 +22,8 @@ END:DAYLIGHT
 END:VTIMEZONE
 """
 ZONE = tz.tzical(io.StringIO(CALENDAR)).get()
+# The first lookup fills the caches of `rrule`, where two threads could deadlock through another bug.
+datetime(2018, 1, 1, tzinfo=ZONE).utcoffset()
 wrong: list[datetime] = []
 
 
