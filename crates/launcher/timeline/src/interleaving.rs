@@ -269,7 +269,7 @@ impl Comparison {
         Some(Mark { thread, events, text, is_switch: true })
     }
 
-    /// Leaves out the steps that have no place in the user's code, apart from the decisive switch. Returns whether any
+    /// Leaves out the steps that have no place in the user's code, except the decisive switch. Returns whether any
     /// step has one.
     pub fn keep_placed(&mut self) -> bool {
         for rows in [&mut self.failing, &mut self.passing] {

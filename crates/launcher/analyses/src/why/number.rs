@@ -79,7 +79,7 @@ impl Symptom {
     }
 }
 
-/// What is known about a followed value, apart from where it is.
+/// What is known about a followed value, besides its place.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Hint {
     /// It is an address, and not yet an index or another number from which that was computed.
