@@ -138,6 +138,8 @@ fn a_stripped_go_program_has_lines_and_calls_without_values() {
         rows(&site, &format!("T --thread 1 --calls mix --at {line}")),
         vec![format!("goroutine 1 main.main() {line}"); 3]
     );
+    let first = objects(&site, &format!("T --at {line}")).remove(0);
+    assert_eq!(objects(&site, &format!("T --at {line} --thread {}", first["thread"])).first(), Some(&first));
     assert_eq!(rows(&site, "T --calls main.mix").len(), output.matches("main.mix").count());
     expect_message(&site.run(&format!("relive log T --at {line},seed")).expect_code(125), &["go test -c"]);
 }

@@ -75,7 +75,7 @@ fn replay(
         let earlier = stretch.last.insert(program.replayer.recording().name(thread.index), frame.clone());
         if !earlier.is_some_and(|earlier| continues(&earlier, &frame)) {
             let row = program.row(inspector, &thread, now, frame, Event::Line(Vec::new()))?;
-            stretch.rows.extend(Some(row).filter(|row| program.query.has_thread(&row.logical_thread)));
+            stretch.rows.extend(Some(row).filter(|row| program.query.has_thread(row)));
         }
     }
     Ok(stretch)

@@ -38,7 +38,7 @@ impl<'a> List<'a> {
     }
 
     fn take(&mut self, row: Row) -> Result<(), LogError> {
-        if !self.query.covers(row.at) || !self.query.has_thread(&row.logical_thread) {
+        if !self.query.covers(row.at) || !self.query.has_thread(&row) {
             return Ok(());
         }
         self.summary.rows += 1;

@@ -1,5 +1,6 @@
 //! What the user wants to see.
 
+use crate::Row;
 use relive_debuginfo::names::values::{Path, split_list};
 use relive_trace::control::debugger::Moment;
 use std::str::FromStr;
@@ -53,9 +54,11 @@ impl Query {
         self.from.is_none_or(|from| from <= at) && self.to.is_none_or(|to| at <= to)
     }
 
-    /// Whether the rows of a thread are wanted. `logical` is its name in the program's language, such as `goroutine 7`.
-    pub(crate) fn has_thread(&self, logical: &str) -> bool {
-        self.thread.as_deref().is_none_or(|it| it == logical || logical.split_once(' ').is_some_and(|(_, id)| it == id))
+    /// Whether `--thread` names the thread of `row`, or its goroutine.
+    pub(crate) fn has_thread(&self, row: &Row) -> bool {
+        let Some(name) = &self.thread else { return true };
+        name.trim_start_matches("thread ") == row.thread
+            || Some(name.trim_start_matches("goroutine ")) == row.logical_thread.strip_prefix("goroutine ")
     }
 }
 
