@@ -15,18 +15,17 @@ pub(super) struct Window {
     actor: u32,
     /// The passing run has the opposite order from here on.
     is_decisive: bool,
+    /// The passing run has the same switch.
+    pub(super) is_common: bool,
 }
 
 impl Window {
     /// The decisive window, and then the others.
     pub(super) fn all([failing, passing]: &[Steps; 2], decisive: usize) -> Vec<Self> {
-        let first =
-            passing.after(decisive).first().map(|step| Self { switch: decisive, actor: step.actor, is_decisive: true });
+        let at = |switch, actor| Self { switch, actor, is_decisive: switch == decisive, is_common: switch < decisive };
+        let first = passing.after(decisive).first().map(|step| at(decisive, step.actor));
         let others = failing.switches.iter().enumerate().rev().filter(|&(switch, _)| switch != decisive);
-        first
-            .into_iter()
-            .chain(others.map(|(switch, &index)| Self { switch, actor: failing.all[index].actor, is_decisive: false }))
-            .collect()
+        first.into_iter().chain(others.map(|(switch, &index)| at(switch, failing.all[index].actor))).collect()
     }
 
     /// For each byte that another thread touches while this one is delayed: whether it changes the byte.
