@@ -24,7 +24,7 @@ OPAQUE static void complain(const char *text)
     halt();
 }
 
-OPAQUE static void spoil(void) { share = -41; } // canary flag both: stored
+OPAQUE static void spoil(void) { share = -41; } // canary flag both negative: stored
 
 OPAQUE static void canary(void)
 {
@@ -43,6 +43,23 @@ OPAQUE static void flag(void)
     barrier();
     if (failed)
         exit(1);
+}
+
+// gcc makes this status with `or`.
+OPAQUE static void negative(void)
+{
+    spoil();
+    if (share < 0) // negative: read
+        exit(-1);
+}
+
+OPAQUE static void release(int count) { if (share == 0) abort(); else share = count; }
+
+OPAQUE static void twice(void)
+{
+    release(0);
+    release(1);
+    barrier();
 }
 
 OPAQUE static void both(void)
@@ -99,6 +116,8 @@ int main(int argc, char **argv)
 {
     CASE(canary);
     CASE(flag);
+    CASE(negative);
+    CASE(twice);
     CASE(both);
     CASE(smashed);
     CASE(inherited);

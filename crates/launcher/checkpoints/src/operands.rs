@@ -218,6 +218,12 @@ impl Step {
         slot.register.is_gpr64() && matches!(self.source(slot), Source::One(input) if is_same(input))
     }
 
+    /// Whether this is `or` with -1 or `and` with 0, which compilers use in rare code because a move is longer.
+    fn sets_all_bits_alike(&self) -> bool {
+        let wanted = if self.instruction.mnemonic() == M::Or { u64::MAX } else { 0 };
+        self.instruction.try_immediate(1).is_ok_and(|bits| bits == wanted)
+    }
+
     /// What the instruction makes `slot` from. It must write all of `slot`.
     pub fn source(&self, slot: Slot) -> Source {
         let instruction = &self.instruction;
@@ -231,6 +237,7 @@ impl Step {
             // The address of a local variable needs no explanation.
             _ if slot.register == Register::RSP => Vec::new(),
             M::Call => Vec::new(),
+            M::Or | M::And if self.sets_all_bits_alike() => Vec::new(),
             M::Push => {
                 Vec::from_iter(first.and_then(|it| it.part(slot.start.wrapping_sub(stack).wrapping_add(8), slot.size)))
             }
@@ -296,7 +303,10 @@ mod tests {
         let lane = |register, start| Slot { start, size: 8, ..Slot::of(register) };
         let word = |address| Slot::memory(address, 8);
         let one = |slot| Some(Source::One(slot));
-        let cases: [(&str, &[u8], Slot, Option<Source>); 19] = [
+        let cases: [(&str, &[u8], Slot, Option<Source>); 22] = [
+            ("or eax, -1", b"\x83\xc8\xff", rax, Some(Source::Constant)),
+            ("or rax, 1", b"\x48\x83\xc8\x01", rax, one(rax)),
+            ("and qword [rcx], 0", b"\x48\x83\x21\x00", word(0x1000), Some(Source::Constant)),
             ("mov rax, [rcx+8]", b"\x48\x8b\x41\x08", rax, one(word(0x1008))),
             ("mov rax, [rcx+8]", b"\x48\x8b\x41\x08", rcx, None),
             ("xor eax, eax", b"\x31\xc0", rax, Some(Source::Constant)),

@@ -298,7 +298,12 @@ impl Report {
 
     /// Whether `process` has left a thread waiting for another one in the user's own code.
     pub fn has_left_waiters(&self, process: u32) -> bool {
-        let is_own = |frame: &Frame| !frames::is_system(frame) && !frames::is_dependency(frame) && frame.line.is_some();
+        let is_own = |frame: &Frame| {
+            !frames::is_system(frame)
+                && !frames::is_dependency(frame)
+                && frame.line.is_some()
+                && !frames::VirtualMachine::has(frame)
+        };
         let mut left = self.blocked.iter().filter(|it| it.process == Some(process));
         left.any(|it| it.deadlocked || it.object.class != Class::Syscall.name() && it.stack.0.iter().any(is_own))
     }

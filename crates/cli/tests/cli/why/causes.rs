@@ -56,13 +56,22 @@ fn where_nothing_stands_out_each_operand_has_a_command() {
 #[test(full)]
 fn only_the_test_that_decided_is_followed() {
     let site = built("why/decisions.c", "-g -O2 -fstack-protector-strong -U_FORTIFY_SOURCE");
-    for case in ["canary", "flag"] {
+    for case in ["canary", "flag", "negative"] {
         expect_chain(&site, "./guest", "decisions.c", (case, "constant"));
     }
     for case in ["smashed", "both"] {
         record(&site, &format!("./guest {case}"));
         expect_marked_links(&why(&site, "T"), "decisions.c", case);
     }
+}
+
+#[test(full)]
+fn a_store_in_the_failing_line_has_its_caller() {
+    let site = built("why/decisions.c", "-g");
+    record(&site, "./guest twice");
+    let text = site.run("relive why T").expect_code(FOUND).text();
+    let caller = format!("called from twice() decisions.c:{}", line_of("why/decisions.c", "release(0)"));
+    assert!(text.contains(&caller), "{text}");
 }
 
 #[test(full)]

@@ -32,7 +32,8 @@ fn first(values: &[f64], rule: Rule, test: impl Fn(f64) -> bool) -> Option<Choic
 }
 
 fn only(values: &[f64], rule: Rule, test: impl Fn(f64) -> bool) -> Option<Choice> {
-    first(values, rule, &test).filter(|_| values.iter().filter(|&&value| test(value)).count() == 1)
+    let passing = values.iter().filter(|&&value| test(value)).count();
+    if passing == 1 { first(values, rule, &test) } else { None }
 }
 
 impl Evidence<'_> {
@@ -129,6 +130,10 @@ impl Evidence<'_> {
             weights[1] = -weights[1];
         }
         let is_small = match symptom {
+            // Factors that offset each other, as in `rand() / RAND_MAX`, give a result that needs neither as its cause.
+            Symptom::Unknown if self.result.is_float && (weights[0] + weights[1]).abs() < DOMINANCE.ln() => {
+                return None;
+            }
             Symptom::Small => true,
             Symptom::Large | Symptom::Huge | Symptom::Negative => false,
             Symptom::Unknown | Symptom::Flag => weights[0] + weights[1] < 0.0,
@@ -212,6 +217,7 @@ mod tests {
             (Kind::Difference, &[1.0, 1.5], -0.5, Symptom::Negative, None),
             (Kind::Quotient, &[0.0, 0.0], f64::NAN, Symptom::Unknown, Some(1)),
             (Kind::Quotient, &[3.0, 1e-20], 3e20, Symptom::Large, Some(1)),
+            (Kind::Quotient, &[1.6e9, 2e9], 0.8, Symptom::Unknown, None),
             (Kind::Product, &[1e-5, -3.0], -3e-5, Symptom::Negative, Some(1)),
             (Kind::Product, &[1e-5, 3.0], 3e-5, Symptom::Large, None),
             (Kind::Minimum, &[f64::NAN, 4.0], 4.0, Symptom::Small, Some(1)),

@@ -22,9 +22,10 @@ pub(super) const LEAPS_MAX: usize = 32;
 
 /// Follows the target of the fatal `call`, if that came from a variable.
 pub(super) fn of_target(past: &mut Past<'_>, call: &Step) -> Result<Option<RawChain>, EngineError> {
-    let Some(target) = call.branch_target().filter(|_| !call.instruction.is_ip_rel_memory_operand()) else {
+    if call.instruction.is_ip_rel_memory_operand() {
         return Ok(None);
-    };
+    }
+    let Some(target) = call.branch_target() else { return Ok(None) };
     let chain = follow(past, call, target, Hint::POINTER)?;
     Ok(Some(chain).filter(|it| it.links.iter().any(|link| !link.is_local && is_variable(past, link.slot))))
 }
@@ -40,7 +41,8 @@ pub(super) fn of_path(past: &mut Past<'_>, namer: &Namer<'_>, step: &Step) -> Re
         test = earlier;
         let Some(mut chains) = of_test(past, namer, step, &test)? else { continue };
         // Both parts of `a && b` have decided.
-        if let Some(line) = namer.line(test.at.ip).filter(|_| !past.inspector.is_late())
+        if let Some(line) = namer.line(test.at.ip)
+            && !past.inspector.is_late()
             && let Some(other) = test_before(past, &test, goals, Reach::NEAR)?
             && namer.line(other.at.ip) == Some(line)
             && !is_counted(past, &other)?

@@ -40,8 +40,8 @@ pub(super) fn chains(
     // A function that could have returned has decided for itself, as a send on a closed channel does.
     let module = |past: &Past<'_>, address| past.layout.unwinder.module(address).map(|it| it.start);
     let mut deciding = None;
-    for &address in inner.iter().filter(|_| !is_meant) {
-        if module(past, address) != module(past, call.at.ip) || !may_return(past, address)? {
+    for &address in inner {
+        if is_meant || module(past, address) != module(past, call.at.ip) || !may_return(past, address)? {
             break;
         }
         deciding = Some(address);

@@ -48,7 +48,10 @@ impl Layout {
 
     /// The name of the Go function around `address`.
     pub(super) fn go_function(&self, address: u64) -> Option<&str> {
-        let bias = self.unwinder.module(address).filter(|_| self.is_go())?.bias;
+        if !self.is_go() {
+            return None;
+        }
+        let bias = self.unwinder.module(address)?.bias;
         Some(self.unwinder.go_tables(address)?.function_around(address.wrapping_sub(bias))?.0)
     }
 

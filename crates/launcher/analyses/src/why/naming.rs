@@ -53,10 +53,25 @@ impl<'a> Namer<'a> {
         &self.classifier.symbols
     }
 
+    /// gcc may split a function and inline the second part again, which then seems to be called from the first line.
+    fn frames_at(&self, address: u64) -> Vec<Frame> {
+        let mut frames = self.symbols().positions(address);
+        if frames.windows(2).any(|pair| pair[0].function == pair[1].function) {
+            frames = self.symbols().frames(address, false);
+            frames.dedup_by(|outer, inner| {
+                let is_split =
+                    outer.function == inner.function && outer.line == inner.declared && outer.line != inner.line;
+                inner.inlined &= !is_split || outer.inlined;
+                is_split
+            });
+        }
+        frames
+    }
+
     /// The frames of `stack`, and for each the index of its address.
     fn frames(&self, stack: &RawStack) -> (Vec<Frame>, Vec<usize>) {
         let of_address = |(index, &address): (usize, &u64)| {
-            let frames = self.symbols().positions(address - u64::from(!stack.exact.contains(&index)));
+            let frames = self.frames_at(address - u64::from(!stack.exact.contains(&index)));
             frames.into_iter().map(move |frame| (frame, index))
         };
         stack.addresses.iter().enumerate().flat_map(of_address).unzip()

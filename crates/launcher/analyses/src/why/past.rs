@@ -147,7 +147,7 @@ impl<'a> Past<'a> {
             on_thread = on_thread.or(Some(found).filter(|it| it.thread == step.thread));
             limit = found.at;
         }
-        Ok(on_thread.filter(|_| self.layout.is_in_library(step.at.ip)))
+        Ok(if self.layout.is_in_library(step.at.ip) { on_thread } else { None })
     }
 
     /// The call that has just returned to `step`, if it follows one.

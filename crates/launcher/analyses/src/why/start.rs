@@ -99,9 +99,9 @@ pub(super) fn without_signal(
 ) -> Result<Start, EngineError> {
     if failure != Failure::Unfinished {
         let (_, stack) = past.stack_at(last.at)?;
-        let call = match namer.test_frame(&stack).filter(|_| failure == Failure::FailedTest) {
-            Some(index) => past.last_call(last, stack.addresses[index])?,
-            None => users_call(past, namer, last)?,
+        let call = match namer.test_frame(&stack) {
+            Some(index) if failure == Failure::FailedTest => past.last_call(last, stack.addresses[index])?,
+            _ => users_call(past, namer, last)?,
         };
         if let Some(step) = call {
             return Ok(Start { failure, step, suspect: Suspect::Condition(Box::new(*last)) });

@@ -15,13 +15,26 @@ pub struct VirtualMachine {
     modules: Vec<String>,
 }
 
+fn is_machine(module: &Path) -> bool {
+    let has_export = |file: &elf::Elf<'_>| {
+        file.dynamic_symbols().any(|it| it.is_definition() && it.name().is_ok_and(|name| EXPORTS.contains(&name)))
+    };
+    elf::with_elf(module, has_export) == Some(true)
+}
+
+fn has_source(frame: &Frame) -> bool {
+    frame.file.as_ref().is_some_and(|file| Path::new(file).is_file())
+}
+
 impl VirtualMachine {
+    /// Whether `frame` is in a virtual machine whose source is not at hand.
+    pub fn has(frame: &Frame) -> bool {
+        !has_source(frame) && frame.module.as_ref().is_some_and(|module| is_machine(module.as_ref()))
+    }
+
     /// `None` if the process with these `modules` has only native code.
     pub fn find(modules: &[RawModule]) -> Option<Self> {
-        let has_export = |file: &elf::Elf<'_>| {
-            file.dynamic_symbols().any(|it| it.is_definition() && it.name().is_ok_and(|name| EXPORTS.contains(&name)))
-        };
-        let found = modules.iter().filter(|module| elf::with_elf(module.file.as_ref(), has_export) == Some(true));
+        let found = modules.iter().filter(|module| is_machine(module.file.as_ref()));
         let modules: Vec<String> = found.map(|module| module.path().to_owned()).collect();
         (!modules.is_empty()).then_some(Self { modules })
     }
@@ -32,9 +45,8 @@ impl VirtualMachine {
         let is_inside = |module: &str| {
             self.modules.iter().any(|it| it == module) || is_system_library(module) || module.contains("/lib-dynload/")
         };
-        let has_source = |frame: &&Frame| frame.file.as_ref().is_some_and(|file| Path::new(file).is_file());
         let count = stack.iter().take_while(|frame| !frame.module.as_deref().is_none_or(is_inside)).count();
         let (extension, rest) = stack.split_at(count);
-        extension.iter().chain(rest.iter().filter(has_source)).cloned().collect()
+        extension.iter().chain(rest.iter().filter(|frame| has_source(frame))).cloned().collect()
     }
 }

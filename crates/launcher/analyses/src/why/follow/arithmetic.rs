@@ -125,7 +125,7 @@ impl Follower<'_, '_> {
         if !slot.is_memory() {
             let action = if end == End::Constant { Action::Set } else { Action::Computed };
             // An intermediate result would mean nothing to the user.
-            let value = value.filter(|_| end == End::Constant || value == user.value(slot));
+            let value = if end == End::Constant || value == user.value(slot) { value } else { None };
             self.links.push(RawLink { value, ..RawLink::new(action, step.at, slot) });
         }
         Next::End(end)
@@ -151,7 +151,10 @@ impl Follower<'_, '_> {
             return Ok(None);
         }
         let kept = step.operand(step.stem().contains("blendm").into()).and_then(|it| it.part(offset, slot.size));
-        Ok(Some(kept.filter(|_| !instruction.zeroing_masking()).map_or(Source::Constant, Source::One)))
+        Ok(Some(match kept {
+            Some(kept) if !instruction.zeroing_masking() => Source::One(kept),
+            _ => Source::Constant,
+        }))
     }
 
     /// A constant that marks an error says nothing by itself, so the chain goes on with the test that has chosen it.
@@ -331,7 +334,10 @@ impl Follower<'_, '_> {
             Kind::Difference if addresses == 1 => Some(second.bits.wrapping_neg()),
             _ => None,
         };
-        if let Some(offset) = offset.filter(|_| self.hint.is_pointer && first.size == 8) {
+        if let Some(offset) = offset
+            && self.hint.is_pointer
+            && first.size == 8
+        {
             let chosen = culprit(self.past, [first.bits, offset]);
             self.hint.is_pointer = !self.past.layout.is_readable(numbers[1 - chosen].bits);
             return Ok(Some(operation.inputs[chosen]));
@@ -341,7 +347,7 @@ impl Follower<'_, '_> {
         }
         // An update such as `total += amount` goes on with the variable's earlier value.
         let store = self.links.last().filter(|link| link.action == Action::Stored && !link.is_local);
-        let Some(updated) = store.map(|it| it.slot).filter(|_| self.loops.baseline.is_none()) else { return Ok(None) };
+        let (Some(updated), None) = (store.map(|it| it.slot), &self.loops.baseline) else { return Ok(None) };
         for (index, &input) in operation.inputs.iter().enumerate() {
             let (earlier, amount) = (numbers[index].value().abs(), numbers[1 - index].value().abs());
             let is_outweighed =

@@ -96,7 +96,11 @@ impl Follower<'_, '_> {
         self.past.steps_seen = 0;
         let number = self.number(&onset.step, onset.slot)?.unwrap_or(like.number);
         let earlier = onset.earlier.map(|bits| Number { bits, ..number }.value());
-        if let Some(earlier) = earlier.filter(|_| is_total && !like.is_exact && number.value().is_finite()) {
+        if let Some(earlier) = earlier
+            && is_total
+            && !like.is_exact
+            && number.value().is_finite()
+        {
             let change = (number.value() - earlier).abs();
             let is_term_bad = number.is_float && Number::new(change.to_bits(), 8, true).is_outlier(like.symptom);
             let scale = if like.symptom == Symptom::Negative { like.number } else { number }.value().abs();

@@ -1,8 +1,9 @@
 //! The lines of one chain.
 
 use super::{Detail, sentence, source};
-use crate::why::{Action, Cause, Chain, End, Link, Rule, Site};
+use crate::why::{Action, Cause, Chain, End, Finding, Link, Rule, Site};
 use relive_debuginfo::frames;
+use std::ptr;
 
 /// The full text has at most this many links of a chain with arithmetic, and this many operations of a line in a row.
 const LINKS_MAX: usize = 30;
@@ -91,7 +92,7 @@ fn main_operations<'a>(links: &[&'a Link], detail: Detail) -> Vec<&'a Link> {
         let on_line = earlier.iter().take_while(|it| it.computation.is_some() && is_same_line(&it.site, &link.site));
         match link.action {
             Action::Computed if detail == Detail::Compact => earlier.len() < 2 || makes_nan(link),
-            Action::Computed => on_line.count() < OPERATIONS_MAX || makes_nan(link),
+            Action::Computed if links.len() > LINKS_MAX => on_line.count() < OPERATIONS_MAX || makes_nan(link),
             _ => true,
         }
     };
@@ -99,8 +100,9 @@ fn main_operations<'a>(links: &[&'a Link], detail: Detail) -> Vec<&'a Link> {
 }
 
 /// The links of a chain with arithmetic, in at most `room` rows. `None` stands for links that are left out.
-fn folded<'a>(links: &[&'a Link], detail: Detail, room: usize) -> Vec<Option<&'a Link>> {
-    let links = main_operations(links, detail);
+fn folded<'a>(all: &[&'a Link], detail: Detail, room: usize) -> Vec<Option<&'a Link>> {
+    let links = main_operations(all, detail);
+    let is_next = |later: &Link, link: &Link| all.windows(2).any(|it| ptr::eq(it[0], later) && ptr::eq(it[1], link));
     let last_skip = links.iter().rposition(|it| it.action == Action::Skipped);
     let mut rows = Vec::new();
     for (index, &link) in links.iter().enumerate() {
@@ -115,6 +117,9 @@ fn folded<'a>(links: &[&'a Link], detail: Detail, room: usize) -> Vec<Option<&'a
             .rfind(|it| it.action != Action::Computed)
             .is_some_and(|it| it.action == Action::Skipped);
         let repeats = repeats && !is_onset;
+        if detail == Detail::Full && index > 0 && !is_next(links[index - 1], link) {
+            rows.push(None);
+        }
         if link.action == Action::Skipped {
             while rows.pop_if(|it: &mut Option<&Link>| it.is_none_or(|it| it.action == Action::Skipped)).is_some() {}
         }
@@ -156,6 +161,19 @@ fn describe_choice(cause: &Cause, link: &Link, lines: &mut Vec<String>) {
     }
 }
 
+/// The caller of a store in the very line that has failed later. Only the callers tell those two apart.
+fn other_caller(cause: &Cause, link: &Link) -> Option<String> {
+    let Finding::Explained(explanation) = &cause.finding else { return None };
+    let sites = [&link.site, &explanation.site];
+    let [line, failed_line] = sites.map(|site| frames::short_location(&site.place));
+    let [caller, failed_caller] =
+        sites.map(|site| site.stack.iter().skip_while(|&frame| *frame != site.place).nth(1).map(frames::describe));
+    if link.action != Action::Stored || line != failed_line || caller == failed_caller {
+        return None;
+    }
+    Some(format!("    called from {}", caller?))
+}
+
 pub(super) fn describe(cause: &Cause, chain: &Chain, detail: Detail, compact_links: usize, lines: &mut Vec<String>) {
     let mut links = shown(chain, detail);
     let is_choice = |link: &&Link| {
@@ -188,6 +206,7 @@ pub(super) fn describe(cause: &Cause, chain: &Chain, detail: Detail, compact_lin
             let earlier = rows.get(index + 1).copied().flatten().filter(|it| it.action != Action::Skipped);
             if !earlier.is_some_and(|earlier| is_same_line(&earlier.site, &link.site)) {
                 lines.extend(source(&link.site));
+                lines.extend(other_caller(cause, link));
             }
         }
     }
@@ -202,9 +221,9 @@ pub(super) fn describe(cause: &Cause, chain: &Chain, detail: Detail, compact_lin
 fn ending(end: End) -> &'static str {
     match end {
         End::Constant => "The value is a constant there.",
-        End::Computed => "The value was computed there from several inputs.",
+        End::Computed => "The value was computed there from several inputs, or by a library.",
         End::Outside => "The value came from the kernel, or from a function that relive intercepts.",
-        End::Initial => "Nothing had written that memory since the process started.",
+        End::Initial => "That is its initial value: nothing had written that memory since the process started.",
         End::Dropped => "That memory was last written before the first snapshot; record with a longer --keep-last.",
         End::Unwritten => "Nothing had written that memory since it was allocated.",
         End::Allocation => "The value is an address in that block, or was computed from it.",
