@@ -12,6 +12,7 @@ mod hunt;
 mod isolated;
 mod kernels;
 mod library;
+mod log;
 mod long;
 pub(crate) mod machine;
 pub(crate) mod measure;
@@ -97,7 +98,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
         Err(what) => return Err(format!("bench: {what}\n{}", options::USAGE).into()),
     };
     match options.subject {
-        Subject::Library | Subject::Atomics => {}
+        Subject::Library | Subject::Atomics | Subject::Log => {}
         Subject::Long | Subject::Mpi | Subject::Search | Subject::Serial | Subject::Debugger | Subject::Timeline => {
             setup::run()?;
         }
@@ -117,6 +118,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
             return publish(&folder, "environment.md", &environment::markdown(&measured, &about));
         }
         Subject::Atomics => return publish(&folder, "atomics.md", &atomics::measure(&paths, &options, &about)?),
+        Subject::Log => return publish(&folder, "log.md", &log::measure(&paths, &options, &about)?),
         Subject::Long => return publish(&folder, "long.md", &long::measure(&paths, &options, &about)?),
         Subject::Hunt => return publish(&folder, "hunt.md", &hunt::measure(&paths, &options, &machine)?),
         Subject::Flaky => return publish(&folder, "flaky.md", &hunt::flaky::measure(&paths, &options, &machine)?),

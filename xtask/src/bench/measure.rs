@@ -70,6 +70,16 @@ pub(crate) fn children_seconds() -> f64 {
     getrusage(UsageWho::RUSAGE_CHILDREN).map(seconds).unwrap_or_default()
 }
 
+/// The peak resident memory of `command` in MB, as the kernel reports it to a parent.
+pub(super) fn megabytes(command: &Command) -> Result<f64, Box<dyn std::error::Error>> {
+    const SCRIPT: &str = "import resource, subprocess, sys; subprocess.run(sys.argv[1:], stdout=subprocess.DEVNULL); \
+                          print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)";
+    let mut parent = Command::new("python3");
+    parent.args(["-c", SCRIPT]).arg(command.get_program()).args(command.get_args());
+    parent.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    Ok(run(&mut parent)?.0.trim().parse::<f64>()? * 1.024e-3)
+}
+
 /// The number after `name=` in the line that a workload printed.
 pub(super) fn field(line: &str, name: &str) -> Result<f64, String> {
     let value = line.split_whitespace().find_map(|word| word.strip_prefix(name)?.strip_prefix('='));

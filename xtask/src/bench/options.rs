@@ -9,7 +9,7 @@ pub(super) const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only NAME]
                          [--relive PATH] [--baseline PATH] [--time SECONDS] [--busy N]
                          [--debugger | --environment | --library | --mpi | --races | --segments
-                          | --atomics | --flaky | --hunt | --long | --search | --serial | --timeline]
+                          | --atomics | --flaky | --hunt | --log | --long | --search | --serial | --timeline]
 
   --quick       3 runs, 2 threads: a rough estimate with unreliable intervals
   --small       use small problem sizes, to test the benchmark itself
@@ -25,6 +25,7 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
   --environment measure only the overhead of recording the environment
   --atomics     measure only atomic operations at the atomics level, in one thread and in several
   --debugger    measure only gdb's commands, forwards and backwards
+  --log         measure only relive log
   --long        measure only long runs and record --keep-last: 3 runs; --only takes servers, pause or growth
   --serial      measure only the serial level; --only takes a name in bench/serial.md
   --hunt        measure only relive hunt and relive why, once; --only takes suites, why, guests, prelude
@@ -80,6 +81,8 @@ pub(super) enum Subject {
     Long,
     /// The gdb server.
     Debugger,
+    /// `relive log`.
+    Log,
     /// The timeline.
     Timeline,
 }
@@ -157,6 +160,7 @@ impl Options {
                 "--busy" => options.busy = number(arg, value()?)?,
                 "--races" | "--racy" => options.subject = Subject::Races,
                 "--segments" => options.subject = Subject::Segments,
+                "--log" => options.subject = Subject::Log,
                 "--timeline" => options.subject = Subject::Timeline,
                 "--atomics" => options.subject = Subject::Atomics,
                 "--debugger" => options.subject = Subject::Debugger,
@@ -222,7 +226,7 @@ fn known(name: &str, subject: Subject) -> Result<(), String> {
         Subject::Flaky => hunt::flaky::names(),
         Subject::Search => search::PARTS.to_vec(),
         Subject::Serial => serial::PARTS.to_vec(),
-        Subject::Atomics | Subject::Debugger | Subject::Timeline => Vec::new(),
+        Subject::Atomics | Subject::Debugger | Subject::Log | Subject::Timeline => Vec::new(),
         Subject::Mpi => mpi::PARTS.to_vec(),
         Subject::Kernels | Subject::Environment => kernels::NAMES.to_vec(),
     };

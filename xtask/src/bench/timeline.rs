@@ -2,7 +2,7 @@
 //! `relive critical-path` predicts programs whose answer is known.
 
 use super::Paths;
-use super::measure::run;
+use super::measure::{megabytes, run};
 use super::options::Options;
 use super::statistics::median;
 use crate::setup::web;
@@ -36,16 +36,6 @@ fn record(paths: &Paths, program: &Path, arguments: &[&str]) -> Result<()> {
 fn seconds(options: &Options, command: &mut Command) -> Result<f64> {
     let times = (0..options.runs).map(|_| Ok(run(command)?.1.wall));
     Ok(median(&times.collect::<Result<Vec<f64>>>()?))
-}
-
-/// The peak resident memory of `command` in MB, as the kernel reports it to a parent.
-fn megabytes(command: &Command) -> Result<f64> {
-    const SCRIPT: &str = "import resource, subprocess, sys; subprocess.run(sys.argv[1:], stdout=subprocess.DEVNULL); \
-                          print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)";
-    let mut parent = Command::new("python3");
-    parent.args(["-c", SCRIPT]).arg(command.get_program()).args(command.get_args());
-    parent.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    Ok(run(&mut parent)?.0.trim().parse::<f64>()? * 1.024e-3)
 }
 
 fn on_trace(paths: &Paths, arguments: &[&str]) -> Command {

@@ -40,7 +40,7 @@ impl Memory {
     pub fn read(&self, address: u64, into: &mut [u8]) -> usize {
         let count = self.file.read_at(into, address).unwrap_or(0);
         let end = address.saturating_add(count as u64);
-        for mapping in self.mappings.iter().filter(|it| it.is_text() && it.range.start < end && address < it.range.end)
+        for mapping in self.mappings.iter().filter(|it| it.range.start < end && address < it.range.end && it.is_text())
         {
             let (from, to) = (address.max(mapping.range.start), end.min(mapping.range.end));
             let part = &mut into[(from - address) as usize..(to - address) as usize];

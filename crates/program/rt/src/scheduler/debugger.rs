@@ -458,7 +458,10 @@ fn halt(stop: Stop) -> Option<Context> {
         syscall::futex_wake(&link.state, 1);
         while link.state.load(Acquire) != RUNNING {
             syscall::futex_wait(&link.state, HALTED, Some(LAUNCHER_POLL_MS));
-            log::exit_if_orphaned();
+            // This reads a file, which is too slow for a short halt.
+            if link.state.load(Acquire) != RUNNING {
+                log::exit_if_orphaned();
+            }
         }
         let command = link.command.load(Relaxed);
         if command == command::CHECKPOINT {
