@@ -52,7 +52,7 @@ impl<'a> Decoder<'a> {
     ///
     /// # Errors
     /// [`Malformed`] if the bytes are not a record; the decoder stays where it was.
-    #[inline]
+    #[inline(always)]
     pub fn next_record(&mut self) -> Result<Option<(u64, Record)>, Malformed> {
         let Some((&first, rest)) = self.rest.split_first() else { return Ok(None) };
         if first < TAG_CLOCK_JUMP {
@@ -97,24 +97,33 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    #[inline(always)]
     fn byte(&mut self) -> Result<u8, Malformed> {
         let (&b, rest) = self.rest.split_first().ok_or(Malformed::Truncated)?;
         self.rest = rest;
         Ok(b)
     }
 
+    #[inline(always)]
     fn varint(&mut self) -> Result<u64, Malformed> {
+        if let [byte @ 0..0x80, rest @ ..] = self.rest {
+            self.rest = rest;
+            return Ok((*byte).into());
+        }
         Ok(varint::read(&mut self.rest)?)
     }
 
+    #[inline(always)]
     fn narrow(&mut self) -> Result<u32, Malformed> {
         u32::try_from(self.varint()?).map_err(|_| Malformed::Range)
     }
 
+    #[inline(always)]
     fn positive(&mut self) -> Result<u32, Malformed> {
         self.narrow().and_then(|v| if v == 0 { Err(Malformed::Range) } else { Ok(v) })
     }
 
+    #[inline(always)]
     fn fields(&mut self, tag: u8) -> Result<Record, Malformed> {
         Ok(match tag {
             TAG_CLOCK_JUMP => match self.varint()? {

@@ -113,31 +113,29 @@ impl Cursor {
     /// Advances to the next wanted record.
     pub fn advance(&self) {
         self.ahead.set(None);
+        // A local decoder stays in registers.
+        let mut decoder = self.decoder.get();
         loop {
-            let mut decoder = self.decoder.get();
+            let start = decoder.rest().as_ptr();
             let next = decoder.next_record();
-            plan::passed(self.decoder.replace(decoder).rest().as_ptr()..decoder.rest().as_ptr());
-            match next {
-                Ok(None) => return,
-                Err(_) => {
-                    self.malformed.set(true);
-                    return;
-                }
-                Ok(Some((steps, record))) => {
-                    let at = self.reached.get() + steps;
-                    self.reached.set(at + u64::from(matches!(record, Record::ClockJump { .. })));
-                    if self.wanted.get()(&record) {
-                        self.ahead.set(Some((at, record)));
-                        self.payload.set(self.decoder.get().payload());
-                        return;
-                    }
-                    if syscalls::is_timed_wait(&record) || syscalls::is_clock_read(&record) {
-                        let before = if self.skipped_waits.get().0 == at { self.skipped_waits.get().1 } else { 0 };
-                        self.skipped_waits.set((at, before + 1));
-                    }
-                }
+            plan::passed(start..decoder.rest().as_ptr());
+            let Ok(Some((steps, record))) = next else {
+                self.malformed.set(self.malformed.get() || next.is_err());
+                break;
+            };
+            let at = self.reached.get() + steps;
+            self.reached.set(at + u64::from(matches!(record, Record::ClockJump { .. })));
+            if self.wanted.get()(&record) {
+                self.ahead.set(Some((at, record)));
+                self.payload.set(decoder.payload());
+                break;
+            }
+            if syscalls::is_timed_wait(&record) || syscalls::is_clock_read(&record) {
+                let before = if self.skipped_waits.get().0 == at { self.skipped_waits.get().1 } else { 0 };
+                self.skipped_waits.set((at, before + 1));
             }
         }
+        self.decoder.set(decoder);
     }
 
     /// The number of timed waits and clock reads that the filter skipped at event number `event`. Valid if the current
