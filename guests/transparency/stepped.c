@@ -215,6 +215,46 @@ static void use_stream(void)
     CALL(fflush(stderr));
 }
 
+#ifdef ATOMICS
+static struct {
+    _Alignas(64) _Atomic long value;
+} biased, shared, unbiased[251];
+
+static void use_biased_line(void)
+{
+    long before = biased.value;
+    progress++;
+    CHECK(biased.value++ == before);
+}
+
+static void use_locked_line(void)
+{
+    static unsigned used;
+    CHECK(unbiased[used++ % 251].value++ > 0);
+}
+
+static void use_shared_line(void)
+{
+    CHECK(shared.value == 0);
+}
+
+static void *read_shared(void *unused)
+{
+    return (char *)unused + shared.value;
+}
+
+__attribute__((constructor)) static void prepare_lines(void)
+{
+    pthread_t reader;
+    for (int round = 0; round < 10000; round++)
+        biased.value++;
+    for (int round = 0; round < 251; round++)
+        unbiased[round].value++;
+    for (int round = 0; round < 20; round++)
+        must(pthread_create(&reader, NULL, read_shared, NULL) || pthread_join(reader, NULL));
+}
+#endif
+
 static void nothing(void)
 {
 }
@@ -277,6 +317,9 @@ static const struct kind {
     void (*call)(void), (*hold)(void), (*release)(void);
 } kinds[] = {
 #define PLAIN(name) {#name, use_##name, NULL, NULL}
+#ifdef ATOMICS
+    PLAIN(biased_line), PLAIN(locked_line), PLAIN(shared_line),
+#endif
     PLAIN(mutex), PLAIN(trylock), PLAIN(recursive), PLAIN(rwlock), PLAIN(spin_lock), PLAIN(semaphore), PLAIN(condition),
     PLAIN(timed_wait), PLAIN(barrier), PLAIN(once), PLAIN(thread), PLAIN(heap), PLAIN(mapping), PLAIN(clock),
     PLAIN(system_call), PLAIN(pipe), PLAIN(sleep), PLAIN(mask), PLAIN(raise), PLAIN(kill), PLAIN(stream),

@@ -98,14 +98,14 @@ fn learn_orders_a_flag_but_not_the_data_that_it_publishes() {
 }
 
 #[test(full)]
-fn an_order_is_derived_for_threads_with_many_objects_each() {
+fn threads_with_many_objects_each_replay_in_relaxed_order() {
     let sandbox = Sandbox::new();
     sandbox.build("apart", APART);
     assert_eq!(sandbox.relive(["record", "-q", "--level", "atomics", "./apart"]).status, Some(0));
     for _ in 0..2 {
         let replayed = sandbox.relive(["replay"]);
         assert_eq!((replayed.status, &*replayed.stdout, &*replayed.stderr), (Some(0), "counted\n", ""));
-        assert!(sandbox.latest().join("derived.order").is_file());
+        assert!(!sandbox.latest().join("derived.refuted").exists());
     }
 }
 

@@ -28,7 +28,7 @@ fn incomplete(sandbox: &Sandbox, program: &str) -> Vec<String> {
     files.iter().map(|file| format!("{} {}", name(file), file["lacks"].as_str().unwrap())).collect()
 }
 
-/// Records `command` into `trace`. A first replay and one in the derived order must match it without a retry.
+/// Records `command` into `trace`. Two replays must match it without a retry.
 fn records_and_replays(sandbox: &Sandbox, command: &str) -> Run {
     let recorded = succeeds(sandbox, &format!("rm -rf trace; $RELIVE record --level atomics -o trace -- {command}"));
     assert!(recorded.stderr.contains(COMPLETE), "{command}: {}", recorded.stderr);
@@ -84,6 +84,15 @@ fn waits_futures_and_shared_pointers_of_cpp() {
 #[test(full)]
 fn a_write_follows_the_concurrent_reads_of_its_line() {
     replays_whatever_happened("gcc -g -O2 -pthread $GUESTS/parallel/readers.c", "");
+}
+
+#[test(full)]
+fn a_bias_is_revoked_and_every_path_leaves_the_same_stack() {
+    let sandbox = replays_whatever_happened("gcc -g -O2 -pthread -Wl,-z,now $GUESTS/parallel/biased.c", "");
+    // The replay of `log` has no fast paths.
+    let returned = succeeds(&sandbox, "$RELIVE log --calls work trace | sed -n 's/.*result = //p' | sort").stdout;
+    assert_eq!(returned.lines().count(), 3);
+    assert_eq!(returned, succeeds(&sandbox, "$RELIVE replay trace | sort").stdout);
 }
 
 #[test(full)]

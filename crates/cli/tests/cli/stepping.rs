@@ -80,7 +80,9 @@ fn two_signals(trials: &mut Trials, samples: usize) -> Result<(), Ended> {
 fn check(flag: Option<&str>, plan: Plan, samples: usize, kinds: &[&str]) {
     let sandbox = Sandbox::new();
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../guests/transparency/stepped.c");
-    let flags = ["-std=gnu11", "-Wall", "-Wextra", "-Werror", "-D_GNU_SOURCE", "-Wl,-z,now"];
+    let is_atomics = flag == Some("--level=atomics");
+    let atomics = if is_atomics { "-DATOMICS" } else { "-UATOMICS" };
+    let flags = ["-std=gnu11", "-Wall", "-Wextra", "-Werror", "-D_GNU_SOURCE", "-Wl,-z,now", atomics];
     let program = sandbox.build_with("stepped", &format!("#include \"{}\"\n", source.display()), &flags);
     let fifo = sandbox.path("releases");
     assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
@@ -94,7 +96,7 @@ fn check(flag: Option<&str>, plan: Plan, samples: usize, kinds: &[&str]) {
     let mut stepper = Stepper::attach(&mut child, releases);
     let (mut reached, mut missed) = (0, 0);
     for (kind, name) in stepper.kinds.clone().into_iter().enumerate() {
-        if !(relive_testing::long() || kinds.is_empty() || kinds.contains(&&*name)) {
+        if !(relive_testing::long() && !is_atomics || kinds.is_empty() || kinds.contains(&&*name)) {
             continue;
         }
         let mut trials = Trials { stepper: &mut stepper, kind, latest: Vec::new(), reached: 0, missed: 0 };
@@ -132,6 +134,11 @@ fn the_guest_takes_a_signal_at_every_instruction_natively() {
 #[test(full)]
 fn a_parallel_recording_takes_a_signal_at_every_instruction() {
     check(Some("--level=sync"), one_signal, 30, FEW);
+}
+
+#[test(full)]
+fn an_atomic_operation_takes_a_signal_at_every_instruction() {
+    check(Some("--level=atomics"), one_signal, 100, &["biased_line", "locked_line", "shared_line"]);
 }
 
 #[test(long)]

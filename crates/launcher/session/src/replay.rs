@@ -240,7 +240,7 @@ impl Replayer {
     /// Whether threads wait only for their recorded dependencies. This needs recorded inputs, because otherwise a
     /// failed attempt has side effects that a retry would repeat.
     fn uses_relaxed_order(&self, policy: &Policy) -> bool {
-        matches!(policy, Policy::Derive(_)) && self.recording.manifest.environment_recorded
+        matches!(policy, Policy::Derive(_) | Policy::Relaxed) && self.recording.manifest.environment_recorded
     }
 
     /// Retries in strict timestamp order after an attempt with relaxed ordering has diverged, fatally or by writing
@@ -258,11 +258,12 @@ impl Replayer {
         before: &Replayed,
         output: Option<&mut (dyn Write + Send)>,
     ) -> Result<Replayed, ReplayError> {
-        let again = if policy.is_derived() { Policy::Timestamps } else { Policy::start_deriving(&self.folder) };
+        let derives = matches!(policy, Policy::Derive(_));
+        let again = if derives { Policy::start_deriving(&self.folder) } else { Policy::Timestamps };
         let replayed = self.attempt(&again, Attempt { echoed: before.echoed, uses_relaxed_order: false }, output)?;
-        let is_invalidated = policy.is_derived() || before.nonfatal.is_some() && replayed.nonfatal.is_none();
+        let is_invalidated = !derives || before.nonfatal.is_some() && replayed.nonfatal.is_none();
         if is_invalidated && matches!(replayed.ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_)) {
-            log::debug!("only the retry matched the recording, so later replays use no derived order");
+            log::debug!("only the retry matched the recording, so later replays use strict order");
             DerivedOrder::invalidate(&self.folder, &self.recording);
         }
         Ok(replayed)

@@ -8,7 +8,8 @@ use crate::kind::Kind;
 /// The number of events between two check hashes stored in a trace.
 pub const CHECK_INTERVAL: u64 = 256;
 
-const MULTIPLIER: u32 = 0x9E37_79B1;
+/// The factor of each step of a [`CheckHash`].
+pub const MULTIPLIER: u32 = 0x9E37_79B1;
 /// This many low bits of a [`CheckHash`] depend only on the kinds.
 const KIND_BITS: u32 = 20;
 

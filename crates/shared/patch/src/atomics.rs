@@ -20,8 +20,10 @@
 //! been ordered but may not have run yet.
 
 mod access;
+mod calls;
 pub mod effects;
 pub mod encoding;
+pub mod fast_path;
 pub mod hops;
 mod lock;
 pub mod neighbour;

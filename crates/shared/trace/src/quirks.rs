@@ -103,4 +103,8 @@ quirks! {
     misses_abandoned_handlers before 19,
     /// A `membarrier` for other processes does not end the caller's run.
     runs_past_global_barriers before 19,
+    /// An ordered instruction leaves all general registers on the program's stack.
+    pushes_all_registers before 19,
+    /// The dependencies of the locks of stdio's streams are not stored.
+    lacks_stream_dependencies before 19,
 }

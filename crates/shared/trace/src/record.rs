@@ -215,7 +215,7 @@ pub enum Record {
     /// The next event, a lock or an atomic instruction, depends on another thread's event that is too old to make the
     /// clock jump.
     Dependency {
-        /// The thread's clock minus the other event's timestamp, possibly rounded down; see [`stored_gap`].
+        /// The thread's clock minus the other event's timestamp, which old formats may round down; see [`possible_gaps`].
         gap: u64,
     },
     /// From here on every new cross-thread dependency of a lock or atomic is stored. An event without a dependency
@@ -343,28 +343,17 @@ pub const fn compact_clock_jump(steps: u64, extra: u64) -> Option<u8> {
     }
 }
 
-/// The gap to store in a [`Record::Dependency`] that comes `steps` events after the previous record. If the records are
-/// close together, a small gap is rounded down so that the record fits in one byte.
-#[inline]
-pub const fn stored_gap(steps: u64, gap: u64) -> u64 {
-    if steps > DEPENDENCY_STEPS_COMPACT_MAX || gap >= GAPS_COMPACT[2] {
-        gap
-    } else {
-        GAPS_COMPACT[(gap >= GAPS_COMPACT[1]) as usize]
-    }
-}
-
-/// The range of real gaps that [`stored_gap`] may have turned into `stored`.
+/// The real gaps that a [`Record::Dependency`] may stand for. Before format 19 a small one was rounded down to fit in one
+/// byte, although a replay then waits for all threads.
 pub fn possible_gaps(stored: u64) -> RangeInclusive<u64> {
     let class = GAPS_COMPACT.windows(2).take(2).find(|class| class[0] == stored);
     stored..=class.map_or(stored, |class| class[1] - 1)
 }
 
-/// Encodes a [`Record::Dependency`] for an unrounded gap, if `steps` and `gap` are small, as they nearly always are.
+/// Encodes a [`Record::Dependency`], if `steps` and `gap` are small, as they nearly always are.
 /// Returns a buffer and the number of bytes used.
 #[inline]
 pub const fn short_dependency(steps: u64, gap: u64) -> Option<([u8; 3], u32)> {
-    let gap = stored_gap(steps, gap);
     match compact_dependency(steps, gap) {
         Some(byte) => Some(([byte, 0, 0], 1)),
         None if steps | gap < 0x80 => Some(([TAG_DEPENDENCY, steps as u8, gap as u8], 3)),

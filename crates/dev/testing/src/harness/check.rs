@@ -388,7 +388,7 @@ impl Case<'_> {
         if recording.ended.status > Some(128) && !said {
             return Err(format!("the replay did not say why it ended\n{}", replayed.stderr_tail()));
         }
-        let derives_order = self.guest.replay == Promise::Same;
+        let derives_order = self.guest.replay == Promise::Same && !self.settings.atomics;
         if derives_order
             && !recording.trace().join(DERIVED_ORDER_FILE).exists()
             && !(self.settings.environment && recording.has_async_signal())

@@ -1,15 +1,16 @@
 //! The replay policy, which decides how replayed threads wait for each other.
 //!
 //! The first replay of a trace derives the order of events on each object and saves it in the trace. Later replays
-//! follow that derived order, unless it has been invalidated by a divergence.
+//! follow that derived order, unless it has been invalidated by a divergence. The atomics level derives none.
 
 use relive_processes::private_folder;
 use relive_processes::procfs;
 use relive_store::data_file;
 use relive_trace::control::flag;
 use relive_trace::derived::{DerivedError, DerivedOrder};
+use relive_trace::manifest::Level;
 use relive_trace::recording::Recording;
-use std::fs::{self};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -35,6 +36,8 @@ const DERIVE_FOLDER_PREFIX: &str = "learn.";
 pub enum Policy {
     /// Strict timestamp order.
     Timestamps,
+    /// Relaxed order, which derives nothing.
+    Relaxed,
     /// Replay by timestamps, and write the order of events on each object into this folder.
     Derive(PathBuf),
     /// Follow the order that an earlier replay derived.
@@ -56,6 +59,8 @@ impl Policy {
         }
         match DerivedOrder::read(folder, recording) {
             Ok(order) => Policy::Derived(Box::new(order)),
+            // Ordered instructions have their dependencies in the trace, and only this order has a fast path for them.
+            Err(_) if recording.manifest.level == Level::Atomics => Policy::Relaxed,
             Err(why) => {
                 log::debug!("{why}, so this replay derives one");
                 Self::start_deriving(folder)
@@ -98,7 +103,7 @@ impl Policy {
 
     pub(super) fn flag(&self) -> u32 {
         match self {
-            Policy::Timestamps => 0,
+            Policy::Timestamps | Policy::Relaxed => 0,
             Policy::Derive(_) => flag::DERIVE_ORDER,
             Policy::Derived(_) => flag::DERIVED,
         }

@@ -163,7 +163,7 @@ trampoline!(
 fn notify(condition: Object, kind: Kind, pc: usize) {
     match mode() {
         Mode::Off => {}
-        Mode::Record => record::conditions::notifies(cell(condition), kind),
+        Mode::Record => record::conditions::tracked(cell(condition), kind),
         Mode::Replay => {
             // A waiter that the event wakes may destroy the condition variable.
             let cell = cell(condition);

@@ -43,7 +43,7 @@ use crate::state::control;
 use crate::state::object_clock::ObjectClock;
 use crate::state::thread::{self, Thread};
 use crate::upcalls;
-pub(crate) use atomic::{derive_waits_for, leave_quickly, may_leave_quickly, try_enter_atomic};
+pub(crate) use atomic::{leave_quickly, may_leave_quickly, offsets, open_atomic_fast_path, try_enter_atomic};
 use core::cell::Cell;
 use core::sync::atomic::Ordering;
 use cursor::Cursor;
@@ -52,8 +52,8 @@ pub(crate) use end::{has_records_left, park};
 use enter::DepCoverage;
 pub(crate) use enter::enter_tracked;
 pub use enter::{
-    await_next, enter, enter_at, enter_holding, enter_independent, enter_notifying, enter_waiting, enter_waking,
-    enter_with_dependency,
+    await_next, enter, enter_at, enter_holding, enter_independent, enter_notifying, enter_stream, enter_waiting,
+    enter_waking, enter_with_dependency,
 };
 pub(crate) use fast_path::try_locked_event;
 pub use fast_path::{leave_mutex, try_fast_path};
@@ -115,6 +115,8 @@ pub struct Replay {
     joined: Cell<bool>,
     /// A thread creation timed out waiting for its turn, so later creations do not wait.
     create_timed_out: Cell<bool>,
+    /// A longer spin would not have spared the thread its last sleep.
+    has_slept_long: Cell<bool>,
     policy: Cell<Policy>,
     /// Whether events may run as early as their objects allow; see the module `enter`.
     is_eager: Cell<bool>,
@@ -128,6 +130,8 @@ pub struct Replay {
     record_free_until: Cell<u64>,
     /// Under the derived order: before this event number there is no wait record either.
     wait_free_until: Cell<u64>,
+    /// Before this event number, ordered instructions need no hook.
+    atomic_fast_path_until: Cell<u64>,
     /// The thread has a schedule. Every call then has its record, and no timed wait needs to order threads.
     is_serial: Cell<bool>,
     /// The event number at which the serial scheduler next acts on the thread.
@@ -168,6 +172,7 @@ impl Replay {
             safe: Cell::new(0),
             joined: Cell::new(false),
             create_timed_out: Cell::new(false),
+            has_slept_long: Cell::new(false),
             policy: Cell::new(Policy::Timestamps),
             is_eager: Cell::new(false),
             older: Cell::new((0, 0)),
@@ -175,6 +180,7 @@ impl Replay {
             deps_until: Cell::new(0),
             record_free_until: Cell::new(0),
             wait_free_until: Cell::new(0),
+            atomic_fast_path_until: Cell::new(0),
             is_serial: Cell::new(false),
             next_switch: Cell::new(u64::MAX),
             stop: Cell::new(None),
@@ -407,6 +413,8 @@ fn complete(thread: &Thread, kind: Kind) {
     r.clock.set(time);
     r.events.set(r.events.get() + 1);
     r.joined.set(false);
+    // The event may have created a thread or a process.
+    r.atomic_fast_path_until.set(0);
     r.pass_timed_waits();
     r.pass_order();
     if r.policy.get() == Policy::Deriving {

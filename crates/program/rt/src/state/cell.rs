@@ -7,6 +7,7 @@ use core::sync::atomic::{AtomicU64, Ordering};
 
 /// A word that one thread writes and any thread may read. It orders no other memory.
 #[derive(Debug)]
+#[repr(transparent)]
 pub struct Shared<T>(AtomicU64, PhantomData<fn() -> T>);
 
 impl<T: Word> Shared<T> {
@@ -82,6 +83,7 @@ pub unsafe trait OnlyCells {}
 
 /// A struct of cells that can also be replaced as a whole, as a fork child does.
 #[derive(Debug)]
+#[repr(transparent)]
 pub struct Replaceable<T>(UnsafeCell<T>);
 
 impl<T: OnlyCells> Replaceable<T> {

@@ -33,7 +33,7 @@ pub enum Mode {
 }
 
 static MODE: AtomicU8 = AtomicU8::new(Mode::Off as u8);
-static CONTROL: AtomicPtr<Control> = AtomicPtr::new(core::ptr::null_mut());
+pub(crate) static CONTROL: AtomicPtr<Control> = AtomicPtr::new(core::ptr::null_mut());
 static PROCESS: AtomicU32 = AtomicU32::new(0);
 static FILE: AtomicU32 = AtomicU32::new(0);
 static SLOT: AtomicU32 = AtomicU32::new(0);

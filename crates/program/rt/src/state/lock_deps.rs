@@ -3,13 +3,13 @@
 use core::cell::Cell;
 use core::hint::select_unpredictable;
 
-const TRACKED_THREADS: usize = 32;
+pub(crate) const TRACKED_THREADS: usize = 32;
 
 /// For one thread, the latest timestamp of each other thread on which its locks already depend.
 #[derive(Debug)]
 pub(crate) struct LockDeps {
     /// A direct-mapped cache of (thread tag, timestamp), indexed by the tag modulo [`TRACKED_THREADS`].
-    until: [Cell<(u64, u64)>; TRACKED_THREADS],
+    pub(crate) until: [Cell<(u64, u64)>; TRACKED_THREADS],
     /// The number of stored dependencies that are old, or that belong to a lock whose clock jumps further.
     pub(crate) old: Cell<u64>,
 }

@@ -196,7 +196,7 @@ pub const fn unpack_event(word: u64) -> Option<(u32, u64)> {
     }
 }
 
-static SHARED_MAPPINGS: AtomicU64 = AtomicU64::new(0);
+pub(crate) static SHARED_MAPPINGS: AtomicU64 = AtomicU64::new(0);
 
 /// Notes a new process-shared mapping. Addresses that were private before may be shared now.
 pub fn note_shared_mapping() {

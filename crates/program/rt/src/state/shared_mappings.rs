@@ -20,10 +20,10 @@ const RANGES_MAX: usize = 256;
 /// For each shared mapping: its start, its end, and the value to add to an address to get the file offset.
 static RANGES: [[AtomicU64; 3]; RANGES_MAX] = [const { [const { AtomicU64::new(0) }; 3] }; RANGES_MAX];
 /// The start and the end of a range that contains them all.
-static SPAN: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
+pub(crate) static SPAN: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 static COUNT: AtomicUsize = AtomicUsize::new(0);
 /// The value of the shared-mapping change counter when `RANGES` was last filled.
-static KNOWN: AtomicU64 = AtomicU64::new(0);
+pub(crate) static KNOWN: AtomicU64 = AtomicU64::new(0);
 /// A sequence lock: odd while a thread refills `RANGES`.
 static VERSION: AtomicU64 = AtomicU64::new(0);
 

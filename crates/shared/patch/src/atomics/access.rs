@@ -5,7 +5,7 @@ use crate::analysis::decode::Instruction;
 
 /// The register number that means "no register".
 pub(super) const NO_REGISTER: u8 = 16;
-const RSP: u8 = 4;
+pub(super) const RSP: u8 = 4;
 const LOCK: u8 = 0xF0;
 /// The opcode map `0F` with a vector prefix, and the first bytes of two such prefixes.
 const VEX_0F: u8 = 0x11;
@@ -27,7 +27,7 @@ pub struct Operand {
     pub(super) scale: u8,
     pub(super) relative: bool,
     /// Whether the thread pointer is added (`fs` prefix).
-    thread_local: bool,
+    pub(super) thread_local: bool,
     /// Whether the instruction is known not to write it.
     pub(super) is_only_read: bool,
 }

@@ -33,15 +33,18 @@ impl<T> AtomicInsnLock<T> {
 
     /// Acquires the lock and returns a pointer to the value. The wait lasts one instruction, or until a preempted
     /// holder runs again.
+    ///
+    /// A waiter pauses between its attempts, so that the holder gets several operations done while it has the cache line.
     pub fn take(&self) -> *mut T {
-        const SPINS_PER_YIELD: u32 = 1000;
-        let mut spins = 0u32;
+        const PAUSES_PER_ATTEMPT: u32 = 32;
+        const ATTEMPTS_PER_YIELD: u32 = 16;
+        let mut attempts = 0u32;
         while self.is_taken() || self.try_take().is_none() {
-            spins = spins.wrapping_add(1);
-            if spins.is_multiple_of(SPINS_PER_YIELD) {
+            attempts = attempts.wrapping_add(1);
+            if attempts.is_multiple_of(ATTEMPTS_PER_YIELD) {
                 syscall::sched_yield();
             }
-            core::hint::spin_loop();
+            (0..PAUSES_PER_ATTEMPT).for_each(|_| core::hint::spin_loop());
         }
         self.value.get()
     }

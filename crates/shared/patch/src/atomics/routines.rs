@@ -3,6 +3,7 @@
 //! A routine writes the same bytes on the program's stack in a recording and in its replay, because the program may
 //! read them later as uninitialised memory. So these bytes belong to the trace format, and old formats keep their routines.
 
+use super::fast_path::{FastPaths, relive_atomic_enter_lean};
 use crate::rewrite::saved_regs::{self, Handler, SavedRegisters};
 use core::arch::global_asm;
 use core::sync::atomic::{AtomicIsize, AtomicPtr, Ordering};
@@ -21,32 +22,43 @@ pub enum Hooks {
     Full([Handler; 2]),
     /// Both run on the runtime stack.
     Quick([QuickHandler; 2]),
+    /// The same, with few registers on the program's stack. So fast paths, if there are any, can leave the same bytes there.
+    Lean([QuickHandler; 2], Option<FastPaths>),
 }
 
+/// Code that only a stub may call.
+pub type Routine = unsafe extern "C" fn();
+
 impl Hooks {
-    /// Makes these the hooks of all stubs, and returns the addresses of their routines.
-    pub(super) fn install(self) -> [usize; 2] {
-        let (hooks, routines): ([*mut (); 2], [unsafe extern "C" fn(); 2]) = match self {
-            Self::Full(hooks) => (hooks.map(|hook| hook as *mut ()), [relive_atomic_enter, relive_atomic_leave]),
-            Self::Quick(hooks) => {
-                (hooks.map(|hook| hook as *mut ()), [relive_atomic_enter_quick, relive_atomic_leave_quick])
-            }
+    /// Makes these the hooks of all stubs.
+    pub(super) fn install(self) {
+        let hooks = match self {
+            Self::Full(hooks) => hooks.map(|hook| hook as *mut ()),
+            Self::Quick(hooks) | Self::Lean(hooks, _) => hooks.map(|hook| hook as *mut ()),
         };
         SLOT.store(tls::offset::<{ tls::ATOMIC_LOCK }>(), Ordering::Relaxed);
         ENTER.0.store(hooks[0], Ordering::Release);
         LEAVE.0.store(hooks[1], Ordering::Release);
-        routines.map(|routine| routine as usize)
+    }
+
+    /// The routines that always lead to the hooks.
+    pub(super) fn routines(self) -> [Routine; 2] {
+        match self {
+            Self::Full(_) => [relive_atomic_enter, relive_atomic_leave],
+            Self::Quick(_) => [relive_atomic_enter_quick, relive_atomic_leave_quick],
+            Self::Lean(..) => [relive_atomic_enter_lean, relive_atomic_leave_quick],
+        }
     }
 }
 
 /// Offset from the thread pointer of the word that points to the held lock. The stage-0 loader links the routine too,
 /// but has no TLS.
-static SLOT: AtomicIsize = AtomicIsize::new(0);
+pub(super) static SLOT: AtomicIsize = AtomicIsize::new(0);
 
 #[repr(transparent)]
-struct Target(AtomicPtr<()>);
+pub(super) struct Target(AtomicPtr<()>);
 
-static ENTER: Target = Target(AtomicPtr::new(core::ptr::null_mut()));
+pub(super) static ENTER: Target = Target(AtomicPtr::new(core::ptr::null_mut()));
 static LEAVE: Target = Target(AtomicPtr::new(core::ptr::null_mut()));
 
 global_asm!(saved_regs::routine!("relive_atomic_enter"), handler = sym ENTER);
@@ -206,5 +218,6 @@ unsafe extern "C" {
     fn relive_atomic_enter();
     fn relive_atomic_leave();
     fn relive_atomic_enter_quick();
-    fn relive_atomic_leave_quick();
+    /// Releases what the thread holds, or else calls the second [`QuickHandler`].
+    pub fn relive_atomic_leave_quick();
 }

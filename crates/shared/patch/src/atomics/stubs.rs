@@ -4,19 +4,23 @@
 //! handler can look them up without a lock while other threads map libraries.
 
 use super::access::{Access, Operand};
+use super::calls::{CALL_EPILOGUE, Calls};
 use super::routines::Hooks;
 use super::sites::{Site, TRAP_BYTES};
 use super::{PatchCounts, Traps};
 use crate::analysis::decode::Instruction;
-use crate::rewrite::saved_regs::{RED_ZONE, SavedRegisters};
+use crate::rewrite::saved_regs::SavedRegisters;
 use crate::rewrite::window::JUMP_BYTES;
 use crate::rewrite::window::relocate::Code;
-use crate::syscalls::{map_near, protect, reaches};
+use crate::syscalls::{map_near, protect};
 use core::ops::Range;
 use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_sys::linux::constants::PAGE;
 
-const STUB_BYTES: usize = 128;
+/// The size and alignment of a stub.
+pub const STUB_BYTES: usize = 128;
+/// Offset of the word with its instruction's original address.
+pub const PC_OFFSET: usize = core::mem::offset_of!(StubHeader, pc);
 /// Offset of the code in a stub.
 const CODE_OFFSET: usize = size_of::<StubHeader>();
 /// Offset of the two routines' addresses, for stubs that are too far away for a direct call.
@@ -279,7 +283,7 @@ pub unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: Traps, 
     if sites.is_empty() {
         return counts;
     }
-    let routines = hooks.install();
+    hooks.install();
     let end = at + code.len();
     let bytes = (sites.len() * STUB_BYTES).next_multiple_of(PAGE);
     let Some(stubs) = map_near(at, end, bytes) else { return counts };
@@ -291,7 +295,7 @@ pub unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: Traps, 
         }
         for chain in sites.chunk_by(|_, next| next.covered) {
             let wants_jump = traps != Traps::Always && chain[0].window[1] != 0;
-            let made = if wants_jump && write_chain(chain, at, code, next, routines).is_some() {
+            let made = if wants_jump && write_chain(chain, at, code, next, hooks).is_some() {
                 counts.jumps += chain.iter().filter(|site| site.length > 0).count();
                 chain.len()
             } else if traps == Traps::Never {
@@ -301,7 +305,7 @@ pub unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: Traps, 
                 for trap in chain.iter().filter(|site| site.length > 0).map(|site| site.as_trap()) {
                     let stub = next + made * STUB_BYTES;
                     let is_patched =
-                        is_as_in_file(&trap, at, code) && write(&trap, None, at, code, stub, routines).is_some();
+                        is_as_in_file(&trap, at, code) && write(&trap, None, at, code, stub, hooks).is_some();
                     counts.breakpoints += usize::from(!is_patched && is_breakpoint(at + trap.offset as usize));
                     made += usize::from(is_patched);
                 }
@@ -342,13 +346,13 @@ unsafe fn is_breakpoint(address: usize) -> bool {
 ///
 /// # Safety
 /// As for [`write()`].
-unsafe fn write_chain(chain: &[Site], start: usize, code: &[u8], stubs: usize, routines: [usize; 2]) -> Option<()> {
+unsafe fn write_chain(chain: &[Site], start: usize, code: &[u8], stubs: usize, hooks: Hooks) -> Option<()> {
     for (index, site) in chain.iter().enumerate().rev() {
         let next = chain.get(index + 1).map(|next| next.offset as usize);
         // SAFETY: guaranteed by the caller; the first site's jump is written last.
         unsafe {
             is_as_in_file(site, start, code).then_some(())?;
-            write(site, next, start, code, stubs + index * STUB_BYTES, routines)?;
+            write(site, next, start, code, stubs + index * STUB_BYTES, hooks)?;
         }
     }
     Some(())
@@ -359,14 +363,7 @@ unsafe fn write_chain(chain: &[Site], start: usize, code: &[u8], stubs: usize, r
 ///
 /// # Safety
 /// The caller must be allowed to write the stub, and the site in the code at `start`.
-unsafe fn write(
-    site: &Site,
-    next: Option<usize>,
-    start: usize,
-    code: &[u8],
-    stub: usize,
-    routines: [usize; 2],
-) -> Option<()> {
+unsafe fn write(site: &Site, next: Option<usize>, start: usize, code: &[u8], stub: usize, hooks: Hooks) -> Option<()> {
     let offset = site.offset as usize;
     let [before, after] = site.window.map(usize::from);
     let instruction_end = offset + usize::from(site.length);
@@ -375,17 +372,23 @@ unsafe fn write(
     if operand.relative {
         operand.displacement += (start + instruction_end) as i64;
     }
-    let mut written = Code::at(stub + CODE_OFFSET, ROUTINES_OFFSET - CODE_OFFSET);
-    written.relocate(&code[offset - before..offset], start + offset - before)?;
-    let first = written.address();
-    if site.length > 0 {
-        call(&mut written, routines[0], stub + ROUTINES_OFFSET)?;
-        written.relocate_access(&code[offset..instruction_end], start + offset)?;
-        call(&mut written, routines[1], stub + ROUTINES_OFFSET + 8)?;
-    }
-    let between = written.address() - first;
-    written.relocate(&code[instruction_end..end], start + instruction_end)?;
-    written.jump(if next.is_some() { stub + STUB_BYTES + CODE_OFFSET } else { start + end })?;
+    let assemble = |calls: Calls| {
+        let mut written = Code::at(stub + CODE_OFFSET, ROUTINES_OFFSET - CODE_OFFSET);
+        written.relocate(&code[offset - before..offset], start + offset - before)?;
+        let first = written.address();
+        if site.length > 0 {
+            calls.put_first(&mut written, stub + ROUTINES_OFFSET)?;
+            written.relocate_access(&code[offset..instruction_end], start + offset)?;
+            calls.put_second(&mut written, stub + ROUTINES_OFFSET + 8)?;
+        }
+        let ordered = first..written.address();
+        written.relocate(&code[instruction_end..end], start + instruction_end)?;
+        written.jump(if next.is_some() { stub + STUB_BYTES + CODE_OFFSET } else { start + end })?;
+        Some((written, ordered, calls.routines))
+    };
+    // A long window leaves no room for a fast path.
+    let (written, ordered, routines) =
+        assemble(Calls::fastest(hooks, operand, site.spins)).or_else(|| assemble(Calls::shortest(hooks)))?;
     let mut count = 0;
     let head = StubHeader {
         operand,
@@ -394,8 +397,8 @@ unsafe fn write(
         length: site.length,
         covered: site.covered,
         spins: site.spins,
-        before: (first - stub - CODE_OFFSET) as u8,
-        between: between as u8,
+        before: (ordered.start - stub - CODE_OFFSET) as u8,
+        between: ordered.len() as u8,
         short_jumps: short_jumps(&code[offset - before..offset], &mut count)?
             | short_jumps(&code[instruction_end..end], &mut count)?,
     };
@@ -408,28 +411,9 @@ unsafe fn write(
     // SAFETY: guaranteed by the caller.
     unsafe {
         (stub as *mut StubHeader).write(head);
-        ((stub + ROUTINES_OFFSET) as *mut [usize; 2]).write(routines);
+        ((stub + ROUTINES_OFFSET) as *mut [usize; 2]).write(routines.map(|routine| routine as usize));
         written.write();
         jump.write();
     }
     Some(())
-}
-
-/// `lea rsp, [rsp + 128]`, which follows each call.
-const CALL_EPILOGUE: [u8; 8] = [0x48, 0x8D, 0xA4, 0x24, 0x80, 0, 0, 0];
-
-/// Emits a call to `routine` that steps over the red zone. `word` holds the routine's address for a far call.
-fn call(written: &mut Code, routine: usize, word: usize) -> Option<()> {
-    const _: () = assert!(RED_ZONE == 128);
-    // lea rsp, [rsp - 128]; call …; lea rsp, [rsp + 128]
-    written.put(&[0x48, 0x8D, 0x64, 0x24, 0x80])?;
-    // Prefer a direct call: the race detector would count a load in a stub as an access by the program.
-    if reaches(written.address(), routine) {
-        written.put(&[0xE8])?;
-        written.displacement_to(routine)?;
-    } else {
-        written.put(&[0xFF, 0x15])?;
-        written.displacement_to(word)?;
-    }
-    written.put(&CALL_EPILOGUE)
 }

@@ -15,7 +15,9 @@ pub struct SavedRegisters {
 
 /// The bytes below the stack pointer that a function may use without adjusting it. Stubs leave them untouched.
 pub(crate) const RED_ZONE: usize = 128;
-const RSP: usize = 4;
+pub(crate) const RSP: usize = 4;
+/// The stub's stack pointer is this much greater than the saved one, which a routine pushes in the middle of the others.
+pub(crate) const ABOVE_SAVED_RSP: usize = size_of::<SavedRegisters>() - 8 * (RSP + 1);
 
 impl SavedRegisters {
     /// The return address into the stub.
@@ -24,11 +26,17 @@ impl SavedRegisters {
         self.return_address
     }
 
+    /// The general registers. The value for rsp is not the program's.
+    #[inline(always)]
+    pub(crate) fn all(&self) -> [u64; 16] {
+        self.general
+    }
+
     /// The program's value of a general-purpose register, by its number in instruction encodings.
     #[inline(always)]
     pub(crate) fn general(&self, number: usize) -> u64 {
         match number & 15 {
-            RSP => (core::ptr::from_ref(self).addr() + size_of::<Self>() + RED_ZONE) as u64,
+            RSP => self.general[RSP] + (ABOVE_SAVED_RSP + RED_ZONE) as u64,
             other => self.general[other],
         }
     }

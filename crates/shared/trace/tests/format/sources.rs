@@ -4,7 +4,7 @@ use crate::model::{Model, Op, sample};
 use proptest::prelude::*;
 use relive_order::Kind;
 use relive_trace::edge_sources::{Sources, find};
-use relive_trace::record::{Decoder, Record, possible_gaps, short_dependency, stored_gap};
+use relive_trace::record::{Decoder, Record, possible_gaps, short_dependency};
 use relive_trace::recording::Recording;
 use std::collections::BTreeSet;
 
@@ -64,11 +64,11 @@ proptest! {
 
     #[test]
     fn a_stored_gap_covers_the_real_gap(steps in 0..140u64, gap in 0..300u64) {
-        let stored = stored_gap(steps, gap);
-        prop_assert!(possible_gaps(stored).contains(&gap));
+        let before_format_19 = match gap { 0..4 => 0, 4..16 => 4, _ => gap };
+        prop_assert!(possible_gaps(before_format_19).contains(&gap) && possible_gaps(gap).contains(&gap));
         if let Some((bytes, count)) = short_dependency(steps, gap) {
             let mut decoder = Decoder::new(&bytes[..count as usize]);
-            prop_assert_eq!(decoder.next_record(), Ok(Some((steps, Record::Dependency { gap: stored }))));
+            prop_assert_eq!(decoder.next_record(), Ok(Some((steps, Record::Dependency { gap }))));
             prop_assert_eq!(decoder.remaining(), 0);
         }
     }

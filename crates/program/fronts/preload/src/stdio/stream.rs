@@ -80,7 +80,7 @@ fn leave(kind: Kind, stream: File, has_edge: bool) {
 pub(super) fn lock(stream: File, locker: Locker, pc: usize) {
     if mode() == Mode::Replay {
         operation(stream, Kind::StreamLock, pc).requested();
-        replay::enter(Kind::StreamLock, pc);
+        replay::enter_stream(Kind::StreamLock, pc, cell(stream));
         // SAFETY: the stream is live. Only an internal libc operation, which finishes without waiting, can hold its
         // lock.
         unsafe { real::flockfile(stream) };
@@ -90,7 +90,7 @@ pub(super) fn lock(stream: File, locker: Locker, pc: usize) {
         imposed::wait(pc);
         // SAFETY: the stream is live.
         unsafe { real::flockfile(stream) };
-        record::shared(&cell(stream).clock, Kind::StreamLock);
+        record::conditions::tracked(cell(stream), Kind::StreamLock);
     }
 }
 
@@ -112,14 +112,14 @@ pub(super) fn mark(print: Option<Print>) {
 #[inline]
 pub(super) fn unlock(stream: File, locker: Locker, pc: usize) {
     if mode() == Mode::Replay {
-        replay::enter(Kind::StreamUnlock, pc);
+        replay::enter_stream(Kind::StreamUnlock, pc, cell(stream));
         let is_unordered = unordered_buffer(stream).map(|buffer| Action::LeavesStreamBuffer(buffer).report()).is_some();
         // SAFETY: the stream is live, and the calling thread holds its lock.
         unsafe { real::funlockfile(stream) };
         operation(stream, Kind::StreamUnlock, pc).completed();
         leave(Kind::StreamUnlock, stream, locker == Locker::Program || !is_unordered);
     } else {
-        record::shared(&cell(stream).clock, Kind::StreamUnlock);
+        record::conditions::tracked(cell(stream), Kind::StreamUnlock);
         // SAFETY: as above.
         unsafe { real::funlockfile(stream) };
     }
@@ -132,7 +132,7 @@ pub(super) fn event(kind: Kind, stream: File, pc: usize) {
         operation(stream, kind, pc).completed();
         replay::leave(kind, &[cell(stream)], false);
     } else {
-        record::shared(&cell(stream).clock, kind);
+        record::conditions::tracked(cell(stream), kind);
     }
 }
 
@@ -192,7 +192,7 @@ unsafe extern "C" fn ftrylockfile_front(stream: File, pc: usize) -> c_int {
             // SAFETY: as above.
             let result = imposed::acquire(Kind::StreamLock, pc, || unsafe { real::ftrylockfile(stream) }, blocking);
             if result == 0 {
-                record::shared(&cell(stream).clock, Kind::StreamLock);
+                record::conditions::tracked(cell(stream), Kind::StreamLock);
             } else {
                 record::failure(Kind::StreamLock, result);
             }

@@ -10,7 +10,9 @@
 //! libc and the dynamic loader are not patched: their atomics are internal, and their functions are ordered as a whole.
 //! Generated code is not patched either, because there is no way to know when it is complete.
 
+mod bias;
 mod declared;
+mod fast_path;
 mod hooks;
 mod learnt;
 mod lines;
@@ -55,7 +57,7 @@ pub(crate) unsafe fn patch(range: &Range<usize>, file: &File, offset: usize) {
     lines::choose_protocol(is_current);
     let traps = if is_current && scheduler::needs_own_addresses() { Traps::Always } else { sites::traps() };
     // SAFETY: guaranteed by the caller.
-    let changed = unsafe { atomics::patch_sites(range.start, code, &sites, traps, hooks::of_format(is_current)) };
+    let changed = unsafe { atomics::patch_sites(range.start, code, &sites, traps, hooks::of_format()) };
     if traps == Traps::IfNeeded {
         // SAFETY: guaranteed by the caller.
         unsafe { hops::replace_traps(range.start, code, &sites) };
@@ -150,7 +152,7 @@ pub(crate) unsafe fn reset_after_fork() {
         // SAFETY: guaranteed by the caller.
         unsafe { lines::reset_after_fork() };
         if let Some(thread) = thread::current_if_known() {
-            thread.ordered_operation.mark.set(None);
+            thread.ordered_operation.mark.count.take();
             thread.ordered_operation.events.set(0);
         }
     }

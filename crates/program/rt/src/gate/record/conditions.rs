@@ -1,4 +1,5 @@
-//! Records the events of condition variables with their dependencies, so that a first replay need not wait for all threads.
+//! Records the events of condition variables and streams with their dependencies, so that a replay need not wait for all
+//! threads.
 //!
 //! Most programs signal while they hold the mutex. The order on the mutex then implies that on the condition variable, and
 //! no record is needed. No lock protects the variable's clock, so its last event is noted with its timestamp, and the note
@@ -11,7 +12,7 @@ use crate::state::object_clock::{ObjectClock, pack_event, thread_tag, unpack_eve
 use crate::state::thread::Thread;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
-use relive_order::{Family, Kind, stamp};
+use relive_order::{Kind, stamp};
 
 const NOTES: usize = 1 << 10;
 
@@ -34,10 +35,10 @@ fn is_implied(thread: &Thread, condition: &ObjectClock, clock: u64) -> bool {
     clock == 0 || last_thread(condition, clock).is_some_and(is_before)
 }
 
-/// Records a signal or a broadcast, which a replay enters with `enter_tracked`.
-pub fn notifies(condition: &ObjectClock, kind: Kind) {
+/// Records a signal, a broadcast or an event on a stream's lock, which a replay enters with `enter_tracked`.
+pub fn tracked(condition: &ObjectClock, kind: Kind) {
     let Some(thread) = recorder(condition.clock.load(Relaxed)) else { return };
-    thread.tally[Family::Condition as usize].update(|count| count + 1);
+    thread.tally[kind.family() as usize].update(|count| count + 1);
     prepare(thread);
     let base = thread.clock_base();
     let (Ok(clock) | Err(clock)) = condition.clock.fetch_update(AcqRel, Relaxed, |clock| Some(stamp(base, clock).time));

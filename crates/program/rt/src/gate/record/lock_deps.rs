@@ -33,7 +33,7 @@ use core::sync::atomic::Ordering;
 use relive_order::hash::CHECK_INTERVAL;
 use relive_order::{CheckHash, Kind, stamp};
 use relive_trace::layout::{CHUNK_HEADER_BYTES, DEPS_PARTIAL, OLD_DEP_SEEN};
-use relive_trace::record::{OMITTED_GAP_MIN, Record, compact_clock_jump, short_dependency, stored_gap};
+use relive_trace::record::{OMITTED_GAP_MIN, Record, compact_clock_jump, short_dependency};
 
 /// At most one in this many of a thread's events may store an old dependency, which a replay could do without.
 const OLD_DEPS_SHARE: u64 = 10;
@@ -248,7 +248,7 @@ fn store_dependency(thread: &Thread, base: u64, (last, clock): (u64, u64)) {
         return;
     }
     if !jumps {
-        writer::append(thread, Record::Dependency { gap: stored_gap(thread.events() - thread.stored.get(), gap) });
+        writer::append(thread, Record::Dependency { gap });
     } else if is_old {
         writer::append(thread, Record::Older { gap });
     }

@@ -113,7 +113,7 @@ fn is_later(other: u32, events: u64, object: &ObjectClock, time: u64) -> bool {
 impl Replay {
     /// Whether a stored wait is known to imply that thread `other` has completed `events` events.
     #[inline(always)]
-    pub(super) fn has_derived_wait(&self, other: u32, events: u64) -> bool {
+    fn has_derived_wait(&self, other: u32, events: u64) -> bool {
         let (known_thread, known_events) = self.known[other as usize % KNOWN].get();
         known_thread == other && known_events >= events
     }

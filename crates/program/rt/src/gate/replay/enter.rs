@@ -14,7 +14,7 @@
 //!   until the object's clock shows that it is next.
 //!
 //! A first replay that nothing observes is *eager*, because a thread that computes for long would otherwise hold up all
-//! events with later timestamps. The events of condition variables and of glibc's arenas then wait only for their objects
+//! events with later timestamps. The events of condition variables, streams and glibc's arenas then wait only for their objects
 //! too, and so does a lock whose clock has jumped for another reason (`Record::Older`). A driven replay must not do that,
 //! because stored solutions depend on its schedule.
 //!
@@ -101,6 +101,11 @@ pub fn enter_waking(pc: usize, mutex: &ObjectClock) {
 pub fn enter_notifying(kind: Kind, pc: usize, condition: &ObjectClock) {
     let r = &replaying_thread().replay;
     enter_on(kind, pc, if r.has_exact_dependencies() { r.tracked(condition) } else { EarlyEntry::Never });
+}
+
+/// Like [`enter`], for an event on the lock of a `stream`.
+pub fn enter_stream(kind: Kind, pc: usize, stream: &ObjectClock) {
+    if control::quirks().lacks_stream_dependencies { enter(kind, pc) } else { enter_notifying(kind, pc, stream) }
 }
 
 /// Like [`enter_at`], for an event that has a record if it follows another thread's on the `object`.

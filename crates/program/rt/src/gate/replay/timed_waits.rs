@@ -118,6 +118,19 @@ impl Replay {
             || self.next_time.get() <= until && control.created_count.load(Ordering::Acquire) == births
     }
 
+    /// How many events in a row are unaffected by timed waits, if the clock does not jump and no thread is created.
+    #[inline(always)]
+    pub(super) fn events_clear_of_timed_waits(&self) -> u64 {
+        if !self.is_clear_of_timed_waits() {
+            return 0;
+        }
+        let own = self.timed_waits.position().unwrap_or(u64::MAX) - self.events.get() - 1;
+        if control::control_block().has_timed_waits.load(Ordering::Relaxed) == 0 {
+            return own;
+        }
+        own.min(self.wait_state.clear_until.get().0.saturating_sub(self.next_time.get()))
+    }
+
     /// Leaves the last timed wait, and publishes that.
     fn leave_last(&self) {
         self.wait_state.joined_clock.set(0);

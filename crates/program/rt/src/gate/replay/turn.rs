@@ -10,9 +10,10 @@ pub(super) mod overtaking;
 
 use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::scheduler;
-use crate::state::{control, log};
+use crate::state::{control, log, thread};
+use core::cell::Cell;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use relive_sys::linux::{procfs, syscall};
+use relive_sys::linux::{clock, procfs, syscall};
 use relive_sys::sync::fence::StoreLoadFence;
 use relive_sys::sync::progress::{Progress, SLEEP_MS};
 use relive_trace::control::timeout::Timeout;
@@ -23,13 +24,18 @@ pub(crate) use catch_up::{catch_up, publish_resume_time, publish_timed_waits, wa
 pub(super) use driven::is_held_up;
 pub(crate) use oversubscribed::reset_after_fork;
 
-/// Spins per round: about a microsecond, which is longer than a hand-over between two running cores.
-const SPINS: u32 = 60;
-/// Rounds of [`SPINS`] before a thread sleeps, about a millisecond in all. The thread yields after each round, because
+/// Polls per round: about a microsecond, which is longer than a hand-over between two running cores.
+const POLLS: u32 = 8;
+/// Each poll takes cache lines from the awaited thread, which writes them at every event.
+const PAUSES_PER_POLL: u32 = 8;
+/// Rounds of [`POLLS`] before a thread sleeps, about a millisecond in all. The thread yields after each round, because
 /// the awaited thread may be runnable on the same core. A shorter wait costs more than it saves: while a sleeper is
 /// being woken (50 µs in a virtual machine), the other thread reaches its own next wait and falls asleep, and from then
 /// on the replay goes from one wake-up to the next.
 const ROUNDS: u32 = 1000;
+/// The rounds of a thread whose last sleep took longer than [`LONG_SLEEP_NS`]. Its spin would keep a core from others.
+const SHORT_ROUNDS: u32 = 30;
+const LONG_SLEEP_NS: u64 = 300_000;
 /// The first rounds, which every waiter spins. Under oversubscription ([`oversubscribed`]) they may be the only ones.
 const FIRST_ROUNDS: u32 = 4;
 /// The race detector makes user code, and so waits for it, several times longer. A waiter sleeps once the awaited
@@ -40,8 +46,6 @@ const DETECTOR_ROUNDS: u32 = 64;
 const OBJECT_POLL_MS: u32 = 2;
 /// How often it looks whether the gdb server wants a checkpoint.
 const CHECKPOINT_POLL_MS: u32 = 10;
-/// A spinning thread reads the object's clock only once in this many spins, because the owner needs that cache line.
-const OBJECT_POLL_SPINS: u32 = 4;
 
 #[inline(always)]
 fn fence() -> StoreLoadFence {
@@ -61,6 +65,12 @@ pub fn publish(slot: &TurnSlot, next: u64, events: u64, derived: bool) {
     // A thread that sleeps on the other word is at worst woken early, rechecks, and sleeps again.
     let (word, value) = if derived { (&slot.events, events) } else { (&slot.awaited.next, next) };
     progress(slot, word).announce(value, fence());
+}
+
+/// Wakes the threads that wait for the timestamp which `slot` has published.
+#[inline(always)]
+pub(super) fn wake_waiters(slot: &TurnSlot) {
+    progress(slot, &slot.awaited.next).announce(slot.awaited.next.load(Ordering::Relaxed), fence());
 }
 
 /// Like [`publish`] when only the event count matters: under the derived order, before the last event.
@@ -354,14 +364,14 @@ fn poll(
     early: EarlyWake<'_>,
 ) -> Option<bool> {
     for _ in 0..rounds {
-        for spin in 0..SPINS {
+        for _ in 0..POLLS {
             if polled.load(Ordering::Acquire) >= wanted {
                 return Some(true);
             }
-            if spin % OBJECT_POLL_SPINS == 0 && early.is_next() {
+            if early.is_next() {
                 return Some(false);
             }
-            core::hint::spin_loop();
+            (0..PAUSES_PER_POLL).for_each(|_| core::hint::spin_loop());
         }
         if word.load(Ordering::Acquire) >= wanted {
             return Some(true);
@@ -433,8 +443,10 @@ fn announce_wait(own: &TurnSlot, other: u32, word: &AtomicU64, wanted: u64) {
 
 /// The rest of [`wait_until`] after the first rounds: spins longer, then sleeps.
 fn wait_long(slot: &TurnSlot, (polled, word): (&AtomicU64, &AtomicU64), wanted: u64, early: EarlyWake<'_>) -> bool {
+    let has_slept_long = thread::current_if_known().map(|thread| &thread.replay.has_slept_long);
+    let most = if has_slept_long.is_some_and(Cell::get) { SHORT_ROUNDS } else { ROUNDS };
     let ended = oversubscribed::while_polling(|is_one_of_many| {
-        let rounds = if is_one_of_many || oversubscribed::has_many_sleepers() { 0 } else { ROUNDS - FIRST_ROUNDS };
+        let rounds = if is_one_of_many || oversubscribed::has_many_sleepers() { 0 } else { most - FIRST_ROUNDS };
         if are_accesses_wanted() {
             poll_until_it_runs(rounds, slot, (polled, word), wanted, early)
         } else {
@@ -459,7 +471,12 @@ fn wait_long(slot: &TurnSlot, (polled, word): (&AtomicU64, &AtomicU64), wanted: 
         };
         (!early.is_next() && !early.passes(slot)).then(|| oversubscribed::sleep_ms(base_ms))
     };
-    oversubscribed::while_sleeping(|| progress(slot, word).sleep_until(wanted, fence(), next_sleep))
+    let start = clock::monotonic_ns();
+    let reached = oversubscribed::while_sleeping(|| progress(slot, word).sleep_until(wanted, fence(), next_sleep));
+    if let Some(has_slept_long) = has_slept_long {
+        has_slept_long.set(clock::monotonic_ns() - start > LONG_SLEEP_NS);
+    }
+    reached
 }
 
 /// Notes that the thread joined a clock without an event, so its next clock jump need not match the object's clock.

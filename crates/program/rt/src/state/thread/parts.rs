@@ -72,18 +72,48 @@ pub(crate) struct AtomicState {
     pub(crate) spins: Cell<(u32, u64)>,
     /// The addresses of the last of those loads.
     pub(crate) polled: Cell<[usize; 4]>,
-    /// In a recording: one more than the index of the shared line that the thread is reading, or 0.
-    pub(crate) reading: AtomicU32,
-    /// In a recording: the chunk of the last mark, the number of the event that would continue it, and its count.
-    pub(crate) mark: Cell<Option<(*mut ChunkHeader, u64, *mut u16)>>,
+    /// In a recording: the line that the thread is using without its lock, or 0.
+    pub(crate) announced: AtomicU32,
+    /// In a recording: the last mark.
+    pub(crate) mark: Mark,
     /// The number of such events so far. It stays 0 before format 18.
     pub(crate) events: Cell<u64>,
-    /// In a replay: the address that the instruction accesses, and whether it only reads.
-    pub(crate) replayed: Cell<Option<(usize, bool)>>,
+    /// In a replay: what the instruction does, between the two halves of its event.
+    pub(crate) replayed: Cell<Replayed>,
+    /// The address that it accesses.
+    pub(crate) address: Cell<usize>,
+    /// The registers that the second half of the fast path saves. The recording has not put them on the program's stack.
+    pub(crate) spilled: Cell<[u64; 4]>,
     /// For the race detector: the instruction's address, its bytes, and the address of its operand.
     pub(crate) access: Cell<Option<(usize, &'static [u8], usize)>>,
     /// The futex word that the thread is waiting on or waking.
     pub(crate) futex_word: Cell<Option<usize>>,
+}
+
+/// A record that counts a series of atomic events.
+#[derive(Debug, Default)]
+pub(crate) struct Mark {
+    pub(crate) chunk: Cell<*mut ChunkHeader>,
+    /// The number of the event that would continue the series.
+    pub(crate) next_event: Cell<u64>,
+    /// The count in the record, or null if there is none.
+    pub(crate) count: Cell<*mut u16>,
+}
+
+/// The ordered instruction that has its turn.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum Replayed {
+    #[default]
+    None = 0,
+    Load,
+    Store,
+}
+
+impl Replayed {
+    pub(crate) const fn of(is_load: bool) -> Self {
+        if is_load { Self::Load } else { Self::Store }
+    }
 }
 
 /// Where the provisional records at the end of a stream begin and end.

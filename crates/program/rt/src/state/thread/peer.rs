@@ -121,14 +121,14 @@ pub fn tls_owner(address: usize) -> Option<u32> {
     found
 }
 
-/// Whether a thread of this process has announced this value as the line that it reads.
-pub(crate) fn is_any_reading(line: u32) -> bool {
-    let mut is_reading = false;
+/// Whether a thread of this process has announced this value as the line that it uses.
+pub(crate) fn is_announced(line: u32) -> bool {
+    let mut is_found = false;
     each(|t| {
-        is_reading |= t.0.ordered_operation.reading.load(Ordering::SeqCst) == line;
-        !is_reading
+        is_found |= t.0.ordered_operation.announced.load(Ordering::SeqCst) == line;
+        !is_found
     });
-    is_reading
+    is_found
 }
 
 /// The largest clock of any thread of this process, including those that have ended.

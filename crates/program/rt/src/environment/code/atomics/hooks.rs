@@ -4,29 +4,37 @@
 //! line's lock, or announces a load of a shared line, and the stub undoes that after the instruction. In a replay the
 //! first hook waits for the turn, and the second completes the event.
 //!
-//! Some programs take an event every few nanoseconds, so each hook has a fast path that makes no call.
+//! Most events take the [`fast_path`], and reach no hook. Each hook first tries the other common cases without a call.
 
 use super::lines::{self, LINE_BYTES, Line};
-use super::marking;
+use super::{bias, fast_path, marking};
 use crate::environment::dispatch::active_thread;
 use crate::gate::observer::Interest;
 use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::gate::{record, replay};
 use crate::state::control::{self, Mode};
-use crate::state::object_clock::{self, ObjectClock};
-use crate::state::thread::{self, Thread};
+use crate::state::object_clock::{self, ObjectClock, thread_tag};
+use crate::state::thread::{self, Replayed, Thread};
 use crate::state::{opaque, shared_mappings};
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use core::sync::atomic::{AtomicU32, AtomicU64};
+use relive_order::hash::CHECK_INTERVAL;
 use relive_order::{Family, Kind};
+use relive_patch::atomics::fast_path::with_registers_on_stack;
 use relive_patch::atomics::{self, Hooks};
 use relive_patch::rewrite::saved_regs::SavedRegisters;
 use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::syscall;
 
-pub(super) fn of_format(is_current: bool) -> Hooks {
-    if is_current { Hooks::Quick([enter, leave]) } else { Hooks::Full([enter_before_18, leave_before_18]) }
+pub(super) fn of_format() -> Hooks {
+    if control::quirks().has_exclusive_atomics {
+        Hooks::Full([enter_before_18, leave_before_18])
+    } else if control::quirks().pushes_all_registers {
+        Hooks::Quick([enter, leave])
+    } else {
+        Hooks::Lean([enter, leave], fast_path::of_process())
+    }
 }
 
 unsafe extern "C" fn enter_before_18(saved: *mut SavedRegisters) {
@@ -48,18 +56,38 @@ unsafe extern "win64" fn enter(saved: *const SavedRegisters) {
 
 #[inline(never)]
 extern "win64" fn enter_slowly(saved: &SavedRegisters) {
-    before_instruction(saved);
+    with_registers_on_stack(saved, || before_instruction(saved));
 }
 
 /// The hook after the instruction, for when the thread has no lock to release.
 unsafe extern "win64" fn leave(_: *const SavedRegisters) {
     let Some(thread) = thread::current_if_known() else { return };
-    let Some((address, is_load)) = thread.ordered_operation.replayed.get() else { return };
+    let Some((address, is_load)) = replayed(thread) else { return thread.replay.wake_after_fast_path() };
     let (_, line) = lines::at(lines::index_of(address));
     let is_done = shared_mappings::is_known_private(address)
         && !are_accesses_wanted()
         && (thread.replay.try_leave_wait_free(Kind::Atomic) || try_leave(thread, line, is_load));
-    if is_done { thread.ordered_operation.replayed.set(None) } else { leave_slowly() }
+    if is_done {
+        thread.ordered_operation.replayed.set(Replayed::None)
+    } else {
+        leave_slowly()
+    }
+    replay::open_atomic_fast_path(thread);
+}
+
+/// The address of the instruction that has its turn, and whether it only reads.
+#[inline(always)]
+fn replayed(thread: &Thread) -> Option<(usize, bool)> {
+    match thread.ordered_operation.replayed.get() {
+        Replayed::None => None,
+        what => Some((thread.ordered_operation.address.get(), what == Replayed::Load)),
+    }
+}
+
+#[inline(always)]
+fn set_replayed(thread: &Thread, address: usize, is_load: bool) {
+    thread.ordered_operation.address.set(address);
+    thread.ordered_operation.replayed.set(Replayed::of(is_load));
 }
 
 #[inline(never)]
@@ -75,12 +103,11 @@ fn try_enter(saved: &SavedRegisters) -> bool {
         return false;
     }
     let is_load = atomics::only_reads(saved);
-    let index = lines::index_of(address);
-    let (lock, line) = lines::at(index);
+    let (lock, line) = lines::at(lines::index_of(address));
     if control::process_mode() == Mode::Replay {
         let has_turn = replay::try_enter_atomic(thread, atomics::instruction_pc(saved), &line.clock);
         if has_turn {
-            thread.ordered_operation.replayed.set(Some((address, is_load)));
+            set_replayed(thread, address, is_load);
             thread.ordered_operation.events.update(|count| count + 1);
         }
         return has_turn;
@@ -90,12 +117,17 @@ fn try_enter(saved: &SavedRegisters) -> bool {
         return false;
     }
     if line.is_shared() {
-        return is_load && try_shared_load(thread, index, line);
+        return is_load && try_shared_load(thread, line);
     }
     let Some(held) = lock.try_take() else { return false };
+    note_handover(thread, line);
     // SAFETY: the line's lock is held until the instruction has run, or is released here.
     unsafe {
-        if line.is_shared() || !record::try_locked(&raw mut (*held).clock, Kind::Atomic) {
+        let clock = &raw mut (*held).clock;
+        let is_exclusive = !line.is_shared() && !line.bias.excludes(thread.index.get() + 1);
+        let is_recorded =
+            is_exclusive && (record::try_locked(clock, Kind::Atomic) || record::try_jump(clock, Kind::Atomic));
+        if !is_recorded {
             lock.free();
             return false;
         }
@@ -120,12 +152,12 @@ fn copy_of(clock: &ObjectClock) -> ObjectClock {
     ObjectClock { clock: AtomicU64::new(clock.clock.load(Acquire)), last: AtomicU64::new(clock.last.load(Acquire)) }
 }
 
-/// Records a load of the shared line with this `index`, unless it needs a record. A writer waits meanwhile, and may hold
+/// Records a load of a shared line, unless it needs a record. A writer waits meanwhile, and may hold
 /// locks that the writing of a record needs.
 #[inline(always)]
-fn try_shared_load(thread: &Thread, index: usize, line: &Line) -> bool {
-    let reading = &thread.ordered_operation.reading;
-    reading.swap(index as u32 + 1, SeqCst);
+fn try_shared_load(thread: &Thread, line: &Line) -> bool {
+    let reading = &thread.ordered_operation.announced;
+    reading.swap(line.announcement(), SeqCst);
     // SAFETY: no other thread knows the copy.
     let is_recorded = line.is_shared() && unsafe { record::try_locked(&mut copy_of(&line.clock), Kind::Atomic) };
     if is_recorded {
@@ -182,7 +214,7 @@ pub(super) fn begin(address: usize, is_load: bool, pc: usize) {
         // A signal handler may have run ordered instructions meanwhile.
         tls::set::<{ tls::ATOMIC_LOCK }>(0);
         thread.ordered_operation.events.update(|count| count + u64::from(lines::may_share()));
-        return thread.ordered_operation.replayed.set(Some((address, is_load)));
+        return set_replayed(thread, address, is_load);
     }
     if record::header().is_null() {
         record::before_event();
@@ -193,48 +225,54 @@ pub(super) fn begin(address: usize, is_load: bool, pc: usize) {
         unsafe { record::locked_no_signals(lock.take_among_processes(thread.tid.get()), Kind::Atomic) };
         return hold(thread, core::ptr::from_ref(lock).addr());
     }
-    let index = lines::index_of(address);
-    let (lock, line) = lines::at(index);
-    if is_load && line.is_shared() && try_shared_load(thread, index, line) {
+    let (lock, line) = lines::at(lines::index_of(address));
+    if is_load && line.is_shared() && try_shared_load(thread, line) {
         return;
     }
-    let held = lock.take();
-    if is_load && line.is_shared() {
-        // SAFETY: no other thread knows the copy.
-        unsafe { record::locked_no_signals(&mut copy_of(&line.clock), Kind::Atomic) };
-    } else {
-        // SAFETY: the line's lock is held until the instruction has run.
-        unsafe {
-            if line.is_shared() {
-                end_sharing(index, line);
-                record::locked_after_all(&raw mut (*held).clock, thread::clock_of_all(), Kind::Atomic);
-            } else {
-                record::locked_no_signals(&raw mut (*held).clock, Kind::Atomic);
-            }
-        }
-        line.note(thread.index.get(), is_load);
-    }
+    // SAFETY: the line's lock is held until the instruction has run.
+    unsafe { record_with_lock(thread, line, &raw mut (*lock.take()).clock, is_load) };
     hold(thread, core::ptr::from_ref(lock).addr());
 }
 
-/// Ends the sharing of a line whose lock the thread holds, and waits for the loads that have begun.
-#[cold]
-fn end_sharing(index: usize, line: &Line) {
-    const SPINS_PER_YIELD: u32 = 64;
-    line.end_sharing();
-    let mut spins = 0;
-    while thread::is_any_reading(index as u32 + 1) {
-        spins += 1;
-        if spins % SPINS_PER_YIELD == 0 {
-            syscall::sched_yield();
+/// # Safety
+/// The thread must hold the lock of `line`, and `clock` must be its clock.
+unsafe fn record_with_lock(thread: &Thread, line: &Line, clock: *mut ObjectClock, is_load: bool) {
+    let mut user = thread.index.get() + 1;
+    if is_load && line.is_shared() {
+        user = bias::READERS;
+        // SAFETY: no other thread knows the copy.
+        unsafe { record::locked_no_signals(&mut copy_of(&line.clock), Kind::Atomic) };
+    } else if line.is_shared() {
+        line.make_exclusive();
+        // SAFETY: guaranteed by the caller.
+        unsafe { record::locked_after_all(clock, thread::clock_of_all(), Kind::Atomic) };
+        line.note(thread.index.get(), is_load);
+    } else {
+        if line.bias.excludes(user) {
+            line.make_exclusive();
         }
+        note_handover(thread, line);
+        // SAFETY: guaranteed by the caller.
+        unsafe { record::locked_no_signals(clock, Kind::Atomic) };
+        line.note(thread.index.get(), is_load);
+    }
+    if thread.events().is_multiple_of(CHECK_INTERVAL) {
+        line.bias.sample(user);
+    }
+}
+
+/// Called with the lock of `line`, before an event that has it to itself.
+#[inline(always)]
+fn note_handover(thread: &Thread, line: &Line) {
+    if line.clock.last.load(Relaxed) != thread_tag(thread.index.get()) {
+        line.bias.forget_samples();
     }
 }
 
 /// The line of `address` in a replay, if that follows the recording's table. Otherwise the clock to use instead.
 ///
-/// Objects must share a clock exactly if they did in the recording. Otherwise a replay could reach unrelated objects in
-/// another order, and would save that order as the derived order.
+/// Objects must share a clock exactly if they did in the recording. Otherwise the clock would not show
+/// whose turn it is.
 fn replayed_line(address: usize) -> Result<&'static Line, &'static ObjectClock> {
     if let Some(exact) = object_clock::exact_clock_at(address & !(LINE_BYTES - 1)) {
         Err(exact)
@@ -256,7 +294,8 @@ pub(super) fn complete() {
         return word.store(0, Release);
     }
     let Some(thread) = thread::current_if_known() else { return };
-    let Some((address, is_load)) = thread.ordered_operation.replayed.take() else { return };
+    let Some((address, is_load)) = replayed(thread) else { return };
+    thread.ordered_operation.replayed.set(Replayed::None);
     // The thread still has the turn.
     if let Some((pc, code, address)) = thread.ordered_operation.access.take() {
         Action::OrderedAccess(pc, code, address).report();
@@ -266,33 +305,23 @@ pub(super) fn complete() {
         Ok(Line { clock, .. }) | Err(clock) => return replay::leave(Kind::Atomic, &[clock], false),
     };
     if line.is_shared() && is_load {
-        line.readers.fetch_or(bit_of(thread), Relaxed);
         return replay::leave_untouched(Kind::Atomic, &line.clock);
-    }
-    if line.is_shared() {
-        replay::derive_waits_for(line.readers.swap(0, Relaxed));
     }
     line.note(thread.index.get(), is_load);
     replay::leave(Kind::Atomic, &[&line.clock], false);
 }
 
-#[inline(always)]
-fn bit_of(thread: &Thread) -> u64 {
-    1 << (thread.index.get() % u64::BITS)
-}
-
 /// The fast path of [`complete`] in a replay by timestamps.
 #[inline(always)]
 fn try_leave(thread: &Thread, line: &Line, is_load: bool) -> bool {
-    if !replay::may_leave_quickly(thread, &line.clock) {
+    if !replay::may_leave_quickly(thread) {
         return false;
     }
     if line.is_shared() {
-        let is_known = is_load && line.readers.load(Relaxed) & bit_of(thread) != 0;
-        if is_known {
+        if is_load {
             replay::leave_quickly(thread, None);
         }
-        return is_known;
+        return is_load;
     }
     line.note(thread.index.get(), is_load);
     replay::leave_quickly(thread, Some(&line.clock));

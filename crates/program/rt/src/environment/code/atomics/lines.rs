@@ -8,23 +8,27 @@
 //!
 //! Only events that have the line to themselves change whether it is shared, so a replay follows that without records.
 
+use super::bias::Bias;
 use crate::state::control::{self, Mode};
 use crate::state::object_clock::ObjectClock;
-use crate::state::shared_mappings;
+use crate::state::{shared_mappings, thread};
 use core::sync::atomic::Ordering::{Relaxed, SeqCst};
-use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use core::sync::atomic::{AtomicBool, AtomicU32};
 use relive_patch::atomics::AtomicInsnLock;
 use relive_sys::linux::constants::PAGE;
+use relive_sys::linux::syscall;
+use relive_sys::sync::fence::StoreLoadFence;
 
 /// Each aligned range of this size, a cache line, is one object. An access that crosses into the next line is ordered
 /// by the first line only. Few accesses do, and the hardware transfers a line as a whole anyway.
 pub(super) const LINE_BYTES: usize = 64;
-const LINES: usize = 1 << 14;
+pub(super) const LINES: usize = 1 << 14;
+pub(super) static HASH_FACTOR: u64 = 0x9E37_79B9_7F4A_7C15;
 /// The size of the table before format 18.
 const LINES_BEFORE_18: usize = 1 << 12;
 /// A line becomes shared when a load has followed another thread's this often since the last write. Ending that state
 /// costs a cache miss for each thread.
-const HANDOVERS_BEFORE_SHARING: u32 = 16;
+pub(super) const HANDOVERS_BEFORE_SHARING: u32 = 16;
 
 /// The state of the cache lines that have the same hash. A collision only adds order.
 #[derive(Debug)]
@@ -32,19 +36,18 @@ const HANDOVERS_BEFORE_SHARING: u32 = 16;
 pub(super) struct Line {
     pub(super) clock: ObjectClock,
     /// One more than the index of the thread of the last event, if that was a load; otherwise 0.
-    last_reader: AtomicU32,
-    handovers: AtomicU32,
-    /// In a replay, while the line is shared: a bit for each thread that has read it, by the thread's index modulo 64.
-    pub(super) readers: AtomicU64,
+    pub(super) last_reader: AtomicU32,
+    pub(super) handovers: AtomicU32,
+    pub(super) bias: Bias,
 }
 
-static TABLE: [AtomicInsnLock<Line>; LINES] = [const { AtomicInsnLock::new(Line::new()) }; LINES];
+pub(super) static TABLE: [AtomicInsnLock<Line>; LINES] = [const { AtomicInsnLock::new(Line::new()) }; LINES];
 static MAY_SHARE: AtomicBool = AtomicBool::new(false);
 
 impl Line {
     const fn new() -> Self {
         let clock = ObjectClock::new();
-        Self { clock, last_reader: AtomicU32::new(0), handovers: AtomicU32::new(0), readers: AtomicU64::new(0) }
+        Self { clock, last_reader: AtomicU32::new(0), handovers: AtomicU32::new(0), bias: Bias::new() }
     }
 
     #[inline(always)]
@@ -63,9 +66,29 @@ impl Line {
         self.handovers.store(if is_load { handovers } else { 0 }, core::sync::atomic::Ordering::Release);
     }
 
-    /// Keeps further loads from reading concurrently.
-    pub(super) fn end_sharing(&self) {
-        self.handovers.store(0, SeqCst);
+    /// What a thread announces while it uses the line without its lock. That is never 0, because the address is not aligned.
+    #[inline(always)]
+    pub(super) fn announcement(&self) -> u32 {
+        core::ptr::from_ref(self).addr() as u32
+    }
+
+    /// Ends the sharing and the bias of a line whose lock the thread holds, and waits for the accesses that have begun.
+    #[cold]
+    pub(super) fn make_exclusive(&self) {
+        const SPINS_PER_YIELD: u32 = 64;
+        if self.is_shared() {
+            self.handovers.store(0, SeqCst);
+        }
+        if self.bias.clear() {
+            StoreLoadFence::Asymmetric.heavy();
+        }
+        let mut spins = 0u32;
+        while thread::is_announced(self.announcement()) {
+            spins = spins.wrapping_add(1);
+            if spins.is_multiple_of(SPINS_PER_YIELD) {
+                syscall::sched_yield();
+            }
+        }
     }
 }
 
@@ -82,7 +105,7 @@ pub(super) fn may_share() -> bool {
 /// Hashes a number to one of `count` slots. `count` must be a power of two.
 #[inline(always)]
 const fn slot_of(number: u64, count: usize) -> usize {
-    (number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (u64::BITS - count.trailing_zeros())) as usize
+    (number.wrapping_mul(HASH_FACTOR) >> (u64::BITS - count.trailing_zeros())) as usize
 }
 
 /// The index in the table for a private `address`. The lines of one page stay together, so few pages of the table are used.
@@ -141,6 +164,7 @@ pub(super) unsafe fn reset_after_fork() {
         // SAFETY: guaranteed by the caller.
         unsafe { lock.free() };
         line.note(0, false);
+        line.bias.clear();
         if control::process_mode() == Mode::Replay {
             line.clock.clock.store(0, Relaxed);
         }

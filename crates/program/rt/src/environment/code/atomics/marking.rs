@@ -15,19 +15,22 @@ fn is_wanted() -> bool {
     control::control_block().declared.has_gaps.load(Relaxed) != 0
 }
 
-/// The count in the last mark, if the thread's next event can be added to that. `header` is its chunk.
+/// Whether the thread's next event can be added to its last mark.
 #[inline(always)]
-fn open_count(thread: &Thread, header: *mut ChunkHeader) -> Option<*mut u16> {
-    let (chunk, next_event, count) = thread.ordered_operation.mark.get()?;
+fn is_open(thread: &Thread) -> bool {
+    let mark = &thread.ordered_operation.mark;
+    let header = thread.header.get();
+    if mark.count.get().is_null() || mark.chunk.get() != header {
+        return false;
+    }
     // SAFETY: the chunk is the thread's current one, and the count lies in it.
-    let is_open = chunk == header && unsafe { (*header).events == next_event && count.read_unaligned() < u16::MAX };
-    is_open.then_some(count)
+    unsafe { (*header).events == mark.next_event.get() && mark.count.get().read_unaligned() < u16::MAX }
 }
 
 /// Whether the thread's next event needs no new mark.
 #[inline(always)]
 pub(super) fn is_ready(thread: &Thread) -> bool {
-    !is_wanted() || open_count(thread, thread.header.get()).is_some()
+    !is_wanted() || is_open(thread)
 }
 
 /// Makes sure that a mark can count the thread's next event.
@@ -47,15 +50,20 @@ pub(super) fn prepare(thread: &Thread) {
     let end = end_of(header).filter(|&end| Some(end) != before && writer::is_recorded(thread));
     #[expect(clippy::cast_ptr_alignment, reason = "the count is accessed without alignment")]
     let count = end.map(|end| end.wrapping_sub(size_of::<u16>()).cast::<u16>());
-    thread.ordered_operation.mark.set(count.map(|count| (header, thread.events(), count)));
+    let mark = &thread.ordered_operation.mark;
+    mark.chunk.set(header);
+    mark.next_event.set(thread.events());
+    mark.count.set(count.unwrap_or_default());
 }
 
 /// Counts the event that the thread has just taken, after [`is_ready`] or [`prepare`].
 #[inline(always)]
 pub(super) fn count(thread: &Thread) {
-    if let Some((chunk, next_event, count)) = thread.ordered_operation.mark.get() {
+    let mark = &thread.ordered_operation.mark;
+    let count = mark.count.get();
+    if !count.is_null() {
         // SAFETY: the count lies in one of the thread's chunks, which stay mapped.
         unsafe { count.write_unaligned(count.read_unaligned().saturating_add(1)) };
-        thread.ordered_operation.mark.set(Some((chunk, next_event + 1, count)));
+        mark.next_event.update(|event| event + 1);
     }
 }
