@@ -24,10 +24,12 @@ use rustix::thread::futex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// How often a running replay is checked for its end, and the user for an interrupt.
 const POLL: futex::Timespec = futex::Timespec { tv_sec: 0, tv_nsec: 2_000_000 };
+/// The way to the next breakpoint often takes less than this, which is about the cost of a sleep.
+const SPIN: Duration = Duration::from_micros(30);
 
 /// With this much of standard output and standard error echoed before, a pass shows nothing.
 pub(crate) const NO_OUTPUT: [u64; 2] = [u64::MAX; 2];
@@ -311,8 +313,14 @@ impl<'a> Pass<'a> {
         let policy = Policy::Timestamps;
         let run = Run::new(self.replayer, &self.shared, &self.root, self.blocked, &self.service, &policy);
         let (control, mut watchdog, mut next_tick) = (self.shared.control(), None, Instant::now() + TICK);
+        let start = Instant::now();
+        while self.halt().is_none() && start.elapsed() < SPIN {
+            std::hint::spin_loop();
+        }
         loop {
-            let _ = futex::wait(&control.gdb.state, futex::Flags::empty(), RUNNING, Some(&POLL));
+            if self.halt().is_none() {
+                let _ = futex::wait(&control.gdb.state, futex::Flags::empty(), RUNNING, Some(&POLL));
+            }
             if let Some(report) = run.poll_nonfatal() {
                 notify(Note::NonFatal(Box::new(report.clone())));
             }
