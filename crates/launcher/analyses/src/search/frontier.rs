@@ -84,6 +84,10 @@ fn series(hold: Hold) -> Option<Series> {
 
 /// Whether `new` moves an access one step further in the direction in which `last` has moved it.
 fn continues(last: Hold, new: Hold) -> bool {
+    // A read may have come before several writes, of which an attempt shows only the last.
+    if last.until == Until::Idle && new.until == Until::Idle {
+        return new.access.thread == last.access.thread && new.access.ip == last.access.ip && new.access < last.access;
+    }
     let (Until::Made(awaited), Until::Made(next)) = (last.until, new.until) else { return false };
     last.access == new.access && awaited.thread == next.thread
         || awaited == next && last.access.thread == new.access.thread
