@@ -68,9 +68,9 @@ unsafe extern "win64" fn leave(_: *const SavedRegisters) {
         && !are_accesses_wanted()
         && (thread.replay.try_leave_wait_free(Kind::Atomic) || try_leave(thread, line, is_load));
     if is_done {
-        thread.ordered_operation.replayed.set(Replayed::None)
+        thread.ordered_operation.replayed.set(Replayed::None);
     } else {
-        leave_slowly()
+        leave_slowly();
     }
     replay::open_atomic_fast_path(thread);
 }

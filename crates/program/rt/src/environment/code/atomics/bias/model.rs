@@ -39,7 +39,7 @@ enum Announcement {
 }
 
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq, Eq)]
-struct Thread {
+struct User {
     step: Step,
     is_load: bool,
     /// Its event leaves the line's clock as it is, or has set that before it made the line shared.
@@ -47,7 +47,7 @@ struct Thread {
     announcement: Announcement,
 }
 
-impl Thread {
+impl User {
     fn drain(&mut self) {
         if self.announcement == Announcement::Buffered {
             self.announcement = Announcement::Visible;
@@ -57,7 +57,7 @@ impl Thread {
 
 #[derive(Clone, Debug, Default, Hash, PartialEq, Eq)]
 struct World {
-    threads: [Thread; THREADS],
+    threads: [User; THREADS],
     lock: Option<usize>,
     bias: Option<Holder>,
     is_shared: bool,
@@ -117,12 +117,14 @@ impl Protocol {
             }
             Step::ClearBias => world.bias.take().map_or(Step::Await(0), |_| Step::FenceAll),
             Step::FenceAll => {
-                world.threads.iter_mut().for_each(Thread::drain);
+                world.threads.iter_mut().for_each(User::drain);
                 Step::Await(0)
             }
             Step::Await(THREADS) => Step::Update,
-            Step::Await(other) if world.threads[other].announcement == Announcement::Visible => return None,
-            Step::Await(other) => Step::Await(other + 1),
+            Step::Await(other) => match world.threads[other].announcement {
+                Announcement::Visible => return None,
+                _ => Step::Await(other + 1),
+            },
             Step::Update => {
                 if choice == 0 {
                     world.bias = if thread.is_reader { Some(Holder::Readers) } else { own };
@@ -133,7 +135,7 @@ impl Protocol {
                 Step::Access
             }
             Step::Access => {
-                *thread = Thread::default();
+                *thread = User::default();
                 world.lock.take_if(|holder| *holder == index);
                 Step::Announce
             }
@@ -166,7 +168,7 @@ impl Model for Protocol {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        fn users(world: &World) -> impl Iterator<Item = &Thread> {
+        fn users(world: &World) -> impl Iterator<Item = &User> {
             world.threads.iter().filter(|thread| matches!(thread.step, Step::Update | Step::Access))
         }
         vec![
