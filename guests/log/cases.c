@@ -102,7 +102,9 @@ int main(int argc, char **argv)
         output();
     if (!strcmp(name, "plugin"))
         plugin();
-    if (!strcmp(name, "locks") && pthread_create(&other, NULL, locks, NULL) == 0 && pthread_join(other, NULL) == 0)
+    // With a further argument the process has had a thread, which the serial level needs.
+    int has_thread = argc > 2 || !strcmp(name, "locks");
+    if (has_thread && pthread_create(&other, NULL, locks, NULL) == 0 && pthread_join(other, NULL) == 0)
         locks(NULL);
     if (!strcmp(name, "child"))
         visit(fork() == 0 ? 7 : wait(NULL) > 0);

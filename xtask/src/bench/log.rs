@@ -16,7 +16,7 @@ const GUEST: &str = "guests/log/cases.c";
 fn record(paths: &Paths, level: &str, calls: u64) -> Result<()> {
     let _ = std::fs::remove_dir_all(paths.trace());
     let mut command = paths.relive(&["record", "-q", "--level", level, "-o"]);
-    run(command.arg(paths.trace()).arg(paths.scratch.join("cases")).arg(calls.to_string()))?;
+    run(command.arg(paths.trace()).arg(paths.scratch.join("cases")).args(["threaded", &calls.to_string()]))?;
     Ok(())
 }
 
