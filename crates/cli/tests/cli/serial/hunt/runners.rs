@@ -33,7 +33,13 @@ fn ctest() {
 
 #[test(full)]
 fn cargo_with_a_bug_of_crossbeam() {
-    recipe(&with_published_bugs(), "cargo test", "channel", &["killed by SIGABRT", "list.rs:255", "list.rs:604"]);
+    // glibc aborts at the double free, unless a run with poisoned memory faults first.
+    recipe(
+        &with_published_bugs(),
+        "cargo test",
+        "channel",
+        &["the program was killed by SIG", "list.rs:255", "list.rs:604"],
+    );
 }
 
 #[test(full)]
