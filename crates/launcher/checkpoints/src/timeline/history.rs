@@ -249,8 +249,11 @@ impl Timeline<'_> {
         mut ticks: u64,
         interrupt: Interrupt<'_>,
     ) -> Result<u64, EngineError> {
-        while limit > self.start {
-            self.rewind(false, |it| it.at < limit)?;
+        /// The log begins at a checkpoint, whose place depends on timing. It never lacks this many last ticks for that reason.
+        const WHOLE_TICKS: u64 = 8;
+        let start = self.start;
+        while limit > start {
+            self.rewind(false, |it| it.at <= start || it.at.clock + WHOLE_TICKS < limit.clock)?;
             let begin = self.moment();
             let shared = self.shared()?;
             let link = &shared.control().gdb;
