@@ -3,18 +3,22 @@
 //! A pipe to the launcher would change the program's buffering, and lose the last lines when a job is killed.
 
 use super::{Role, role};
-use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
+use core::sync::atomic::AtomicUsize;
+use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use relive_rt::state::checked_memory::is_readable;
 use relive_rt::state::{control, thread};
-use relive_sys::linux::constants::O_APPEND;
 use relive_sys::linux::constants::open::S_IFMT;
 use relive_sys::linux::syscall::number::{WRITE, WRITEV};
-use relive_sys::linux::syscall::{self, syscall6};
-use relive_trace::control::rank::{FILE_LIMIT_MIN, OUTPUT_BYTES_MAX, hashes};
+use relive_sys::linux::syscall;
+use relive_trace::control::rank::{OUTPUT_BYTES_MAX, hashes};
 use relive_trace::control::timeout::Timeout;
+
+/// `writev` refuses more pieces.
+const IOV_MAX: usize = 1024;
 
 /// Whether the launcher has asked for the copies.
 pub(super) fn is_wanted() -> bool {
-    role() != Role::None && control::control_block().rank.output_copies[0][0].load(Relaxed) != 0
+    role() != Role::None && control::control_block().rank.output_copies[0].path[0].load(Relaxed) != 0
 }
 
 /// Whether the bytes of this system call are copied.
@@ -36,16 +40,53 @@ pub(super) fn copy(number: usize, [descriptor, address, count]: [usize; 3]) {
     if !is_copied(number, descriptor) || thread::current_if_known().is_none() || is_inner_pipe(descriptor as u32) {
         return;
     }
-    let path = &control::control_block().rank.output_copies[descriptor as u32 as usize - 1];
-    // The program could see or close a descriptor that stayed open.
-    let opened = syscall::open(&path.each_ref().map(|byte| byte.load(Relaxed)), syscall::O_WRONLY | O_APPEND);
-    let Ok(copy) = u32::try_from(opened) else { return };
-    let has_room = syscall::file_size(copy).is_some_and(|bytes| bytes < OUTPUT_BYTES_MAX);
-    if has_room && syscall::file_limit()[0] >= FILE_LIMIT_MIN {
-        // SAFETY: the kernel only reads, and checks the addresses.
-        unsafe { syscall6(number, copy as usize, address, count, 0, 0, 0) };
+    let stream = descriptor as u32 as usize - 1;
+    if number == WRITE {
+        return append(stream, &[Piece { address, length: count }]);
     }
-    syscall::close(copy);
+    if (1..=IOV_MAX).contains(&count) && is_readable(address, count * size_of::<Piece>()) {
+        // SAFETY: the program has passed this array, which is readable. A `Piece` needs no alignment.
+        append(stream, unsafe { core::slice::from_raw_parts(address as *const Piece, count) });
+    }
+}
+
+/// `struct iovec`.
+#[derive(Clone, Copy)]
+#[repr(C, packed)]
+struct Piece {
+    address: usize,
+    length: usize,
+}
+
+/// Appends the bytes to the copy of a stream, unless the program's call will fail with `EFAULT`.
+fn append(stream: usize, pieces: &[Piece]) {
+    let copy = &control::control_block().rank.output_copies[stream];
+    if copy.bytes() == OUTPUT_BYTES_MAX || !pieces.iter().all(|piece| is_readable(piece.address, piece.length)) {
+        return;
+    }
+    let Some(start) = mapping(stream) else { return };
+    copy.append(pieces.iter().map(|piece| piece.length as u64).sum(), |mut room| {
+        for piece in pieces.iter().filter(|piece| piece.length > 0) {
+            let length = room.len().min(piece.length);
+            // SAFETY: the piece is readable, and `room` is a part of the mapping that no other writer has.
+            unsafe { core::ptr::copy_nonoverlapping(piece.address as *const u8, start.add(room.start), length) };
+            room.start += length;
+        }
+    });
+}
+
+/// Maps the copy of a stream at its first use. The program could see or close a descriptor that stayed open.
+fn mapping(stream: usize) -> Option<*mut u8> {
+    static ADDRESSES: [AtomicUsize; 2] = [const { AtomicUsize::new(0) }; 2];
+    if ADDRESSES[stream].load(Acquire) == 0 {
+        let path = &control::control_block().rank.output_copies[stream].path;
+        let file = u32::try_from(syscall::open(&path.each_ref().map(|byte| byte.load(Relaxed)), syscall::O_RDWR)).ok()?;
+        let address = syscall::mmap(OUTPUT_BYTES_MAX as usize, syscall::MAP_SHARED, file.cast_signed(), 0);
+        syscall::close(file);
+        // If two threads get here, either mapping serves.
+        ADDRESSES[stream].store(usize::try_from(address).ok()?, Release);
+    }
+    Some(ADDRESSES[stream].load(Acquire) as *mut u8)
 }
 
 /// Waits until the launcher has stored the hashes of the output so far. The MPI launcher is about to kill it.

@@ -12,14 +12,14 @@ use super::member::{LAUNCHER_PREFIXES, has_prefix};
 use relive_processes::launch;
 use relive_sys::linux::syscall::{file_limit, file_stat};
 use relive_trace::Quirks;
-use relive_trace::control::rank::{FILE_LIMIT_MIN, OUTPUT_BYTES_MAX, Rank};
+use relive_trace::control::rank::{OUTPUT_BYTES_MAX, OutputCopy, Rank};
 use relive_trace::layout::FORMAT_VERSION;
 use relive_trace::mpi::mix;
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::collections::{BTreeSet, HashMap};
 use std::fs::{self, File};
-use std::io::{self, Read, Seek, Write};
-
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use tempfile::NamedTempFile;
@@ -53,13 +53,14 @@ pub(crate) struct Printed([File; 2]);
 impl Printed {
     /// Makes the runtime copy the output. Returns `None` if the limit on file size forbids that.
     pub(crate) fn start(rank: &Rank) -> io::Result<Option<Self>> {
-        if file_limit()[0] < FILE_LIMIT_MIN {
+        if file_limit()[0] < OUTPUT_BYTES_MAX {
             return Ok(None);
         }
         let create = || memfd_create("relive-output", MemfdFlags::CLOEXEC).map(File::from);
         let files = [create()?, create()?];
         for (file, shared) in files.iter().zip(&rank.output_copies) {
-            super::files::share(file, shared);
+            file.set_len(OUTPUT_BYTES_MAX)?;
+            super::files::share(file, &shared.path);
         }
         for (descriptor, inode) in (1..).zip(&rank.output_inodes) {
             inode.store(file_stat(descriptor).map_or(0, |stat| stat.identity[1]), Relaxed);
@@ -67,16 +68,18 @@ impl Printed {
         Ok(Some(Self(files)))
     }
 
-    /// How much the rank has written.
-    fn bytes(&self) -> u64 {
-        self.0.iter().map(|copy| copy.metadata().map_or(0, |file| file.len())).sum()
+    /// What the rank has written to the stream with this index.
+    fn read(&self, rank: &Rank, index: usize) -> io::Result<Vec<u8>> {
+        let mut text = vec![0; rank.output_copies[index].bytes() as usize];
+        self.0[index].read_exact_at(&mut text, 0)?;
+        Ok(text)
     }
 
     /// Stores the hashes in the rank's `folder`.
-    fn store(&self, folder: &Path) -> io::Result<()> {
+    fn store(&self, rank: &Rank, folder: &Path) -> io::Result<()> {
         let varying = Varying::of_this_launch(FORMAT_VERSION);
-        for (copy, (name, _)) in self.0.iter().zip(STREAMS) {
-            let text = read(copy)?;
+        for (number, (name, _)) in STREAMS.into_iter().enumerate() {
+            let text = self.read(rank, number)?;
             let mut words: Vec<u32> = lines(&text).flat_map(|line| varying.hashes(line)).collect();
             words.push(checksum(&words));
             let mut file = NamedTempFile::new_in(folder)?;
@@ -87,10 +90,10 @@ impl Printed {
     }
 
     /// Describes the first difference from the recording in `folder`, which is in this `format`.
-    pub(crate) fn difference(self, folder: &Path, format: u32, extent: Extent) -> io::Result<Option<String>> {
+    pub(crate) fn difference(self, rank: &Rank, folder: &Path, format: u32, extent: Extent) -> io::Result<Option<String>> {
         let varying = Varying::of_this_launch(format);
         let count = if extent == Extent::Start { 1 } else { STREAMS.len() };
-        for (copy, (name, stream)) in self.0.iter().zip(STREAMS).take(count) {
+        for (number, (name, stream)) in STREAMS.into_iter().enumerate().take(count) {
             let stored = match fs::read(folder.join(name)) {
                 // The trace is older than format 17, or the launcher killed its recorder.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
@@ -103,7 +106,7 @@ impl Printed {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, cause));
             }
             let extent = if extent == Extent::Recorded && name == STREAMS[0].0 { Extent::All } else { extent };
-            if let Some((index, what)) = compare(words.as_chunks().0, &read(copy)?, &varying, extent) {
+            if let Some((index, what)) = compare(words.as_chunks().0, &self.read(rank, number)?, &varying, extent) {
                 return Ok(Some(format!("line {} of its {stream} {what}", index + 1)));
             }
         }
@@ -115,11 +118,9 @@ fn checksum(words: &[u32]) -> u32 {
     words.iter().fold(1, |hash, &word| mix(hash, word.into()))
 }
 
-fn read(mut copy: &File) -> io::Result<Vec<u8>> {
-    copy.rewind()?;
-    let mut text = Vec::new();
-    copy.take(OUTPUT_BYTES_MAX).read_to_end(&mut text)?;
-    Ok(text)
+/// How much the rank has written.
+fn bytes(rank: &Rank) -> u64 {
+    rank.output_copies.iter().map(OutputCopy::bytes).sum()
 }
 
 fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {

@@ -19,7 +19,7 @@ use relive_processes::{cpuid, procfs};
 use relive_store::data_file::{self, Series};
 use relive_store::file_store::FileStore;
 use relive_sys::linux::constants;
-use relive_trace::control::rank::option;
+use relive_trace::control::rank::{Rank, option};
 use relive_trace::control::{flag, mode};
 use relive_trace::manifest::{Level, Manifest, Text};
 use relive_trace::mpi::Log;
@@ -90,7 +90,7 @@ impl Replayer {
             ending => ending,
         };
         let ending = match printed {
-            Some(printed) => self.check_output(printed, ending, &peers),
+            Some(printed) => self.check_output(printed, &shared.control().rank, ending, &peers),
             None => ending,
         };
         conclude(&ending);
@@ -117,7 +117,7 @@ impl Replayer {
     }
 
     /// Turns `ending` into a divergence if the rank has printed something else than in the recording.
-    fn check_output(&self, printed: Printed, ending: Ending, peers: &Peers<'_>) -> Ending {
+    fn check_output(&self, printed: Printed, shared: &Rank, ending: Ending, peers: &Peers<'_>) -> Ending {
         let whole = if peers.derives { Extent::Recorded } else { Extent::All };
         let rank = self.recording.manifest.mpi.as_ref().map(|rank| rank.rank);
         let extent = match ending {
@@ -128,7 +128,7 @@ impl Replayer {
             Ending::AsRecorded(_) | Ending::RecordingEnds(_) => Extent::Start,
             _ => return ending,
         };
-        let report = match printed.difference(&self.folder, self.recording.manifest.format, extent) {
+        let report = match printed.difference(shared, &self.folder, self.recording.manifest.format, extent) {
             Ok(None) => return ending,
             Ok(Some(headline)) => Report::of_other_output(&self.recording, headline),
             // A report without a likely cause does not blame the program.

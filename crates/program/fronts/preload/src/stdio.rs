@@ -31,9 +31,9 @@ use list::Filter;
 use relive_order::Kind;
 use relive_rt::Mode;
 use relive_rt::environment::ordering::io;
-use relive_rt::gate::{imposed, kernel_clock, replay};
+use relive_rt::gate::{imposed, kernel_clock, record, replay};
 use relive_rt::state::object_clock::{Internal, internal};
-use relive_rt::state::{replay_options, thread};
+use relive_rt::state::{control, replay_options, thread};
 use relive_sys::interpose::trampoline::{FORCED, Frame};
 use stream::File;
 
@@ -42,6 +42,8 @@ use stream::File;
 enum Shape {
     /// Operates on one stream.
     On(Which),
+    /// `getc`
+    GetsByte,
     /// Writes bytes to one stream.
     Prints(Which),
     /// Operates without locking on one stream that the program has locked or owns.
@@ -158,8 +160,11 @@ unsafe extern "C" fn step(call: *mut Operating) -> usize {
         call.frame.result = 0;
         return 0;
     }
-    match call.subject.shape {
+    let shape = call.subject.shape;
+    match shape {
         Shape::On(which) | Shape::Prints(which) => on(call, which),
+        Shape::GetsByte if call.state == START && gets_buffered_byte(call) => 0,
+        Shape::GetsByte => on(call, Which::Argument(0)),
         Shape::Bare(which) => bare(call, which),
         Shape::Opens { by_name } => open_close::opens(call, by_name),
         Shape::Closes(argument) => open_close::closes(call, argument),
@@ -190,6 +195,25 @@ fn on(call: &mut Operating, which: Which) -> usize {
     memory::ends(call);
     end(call);
     0
+}
+
+/// Does all of a `getc` that takes no event and cannot block. Parsers call it for each byte of their input.
+///
+/// A recording of the environment must run libc's code, as its replay will.
+#[inline(always)]
+fn gets_buffered_byte(call: &mut Operating) -> bool {
+    if thread_mode() != Mode::Record || control::has_environment() {
+        return false;
+    }
+    if let Some(thread) = thread::current_if_known().filter(|thread| thread.was_always_single_threaded())
+        && let Some(byte) = waiting::take_byte(call.frame.args[0] as File)
+    {
+        thread.count_call();
+        record::deliver_deferred_signals();
+        call.frame.result = byte.into();
+        return true;
+    }
+    false
 }
 
 fn stream_of(call: &Operating, which: Which) -> File {

@@ -1,6 +1,7 @@
 //! Reads and writes addresses that may be unmapped, with `process_vm_readv` and `process_vm_writev` on this process.
 
 use relive_sys::image::address_map::{STACK_END, STACK_MAX};
+use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::constants::neg_errno::EFAULT;
 use relive_sys::linux::syscall::number::{PROCESS_VM_READV, PROCESS_VM_WRITEV, RT_SIGPROCMASK};
 use relive_sys::linux::syscall::{self, syscall6};
@@ -20,10 +21,22 @@ pub(crate) fn write(address: usize, bytes: &[u8]) -> bool {
 fn extend_stack(address: usize) -> bool {
     let is_on_stack = (STACK_END - STACK_MAX..STACK_END).contains(&address);
     if is_on_stack {
-        // SAFETY: the kernel reads a signal set there, and then refuses the invalid operation.
-        unsafe { syscall6(RT_SIGPROCMASK, usize::MAX, address & !7, 0, 8, 0, 0) };
+        touch(address);
     }
     is_on_stack
+}
+
+/// Lets the kernel read the word around `address`. Returns whether it could.
+fn touch(address: usize) -> bool {
+    let word = address & !7;
+    // SAFETY: the kernel reads a signal set there, and then refuses the invalid operation.
+    word != 0 && unsafe { syscall6(RT_SIGPROCMASK, usize::MAX, word, 0, 8, 0, 0) } != EFAULT
+}
+
+/// Whether the `length` bytes at `address` are readable. For a page or two this costs a fraction of a [`read`].
+pub fn is_readable(address: usize, length: usize) -> bool {
+    let Some(end) = address.checked_add(length) else { return false };
+    length == 0 || (address & !(PAGE - 1)..end).step_by(PAGE).all(touch)
 }
 
 fn copy(number: usize, remote: usize, local: usize, length: usize) -> bool {

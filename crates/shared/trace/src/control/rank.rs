@@ -1,14 +1,15 @@
 //! The part of the control block that only an MPI rank uses.
 
-use core::sync::atomic::{AtomicU8, AtomicU32, AtomicU64};
+use core::ops::Range;
+use core::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering::SeqCst};
 
 /// Bytes of [`Rank::text`].
 pub const TEXT_BYTES: usize = 480;
-/// Bytes of a path in [`Rank::output_copies`].
+/// Bytes of a path through which the runtime opens a file of its launcher.
 pub const COPY_PATH_BYTES: usize = 32;
 /// How many bytes of each output stream a replay compares.
 pub const OUTPUT_BYTES_MAX: u64 = 64 << 20;
-/// Under a lower limit on file size the output is not copied, because a write to the copy could raise `SIGXFSZ`.
+/// Under a lower limit on file size the used files are not listed, because a write to the list could raise `SIGXFSZ`.
 pub const FILE_LIMIT_MIN: u64 = 4 << 30;
 
 /// What the launcher and the runtime of one rank share.
@@ -26,8 +27,8 @@ pub struct Rank {
     pub reached_end: AtomicU32,
     /// Bits of [`chaos`].
     pub chaos: AtomicU32,
-    /// For standard output and standard error: the terminated path of the file that gets a copy, or zeros.
-    pub output_copies: [[AtomicU8; COPY_PATH_BYTES]; 2],
+    /// For standard output and standard error.
+    pub output_copies: [OutputCopy; 2],
     /// The inodes of the launcher's own standard output and standard error.
     pub output_inodes: [AtomicU64; 2],
     /// Futex. In a recording: one of [`hashes`].
@@ -44,6 +45,39 @@ pub struct Rank {
     pub text_len: AtomicU32,
     /// What differed, for [`super::cause::MPI`].
     pub text: [AtomicU8; TEXT_BYTES],
+}
+
+/// The copy of one output stream: a file of [`OUTPUT_BYTES_MAX`] that all processes of the rank map and append to.
+///
+/// No writer waits for another, because a signal handler may write too, and a process may be killed at any moment.
+#[derive(Debug, Default)]
+#[repr(C)]
+pub struct OutputCopy {
+    /// The terminated path of the file, or zeros.
+    pub path: [AtomicU8; COPY_PATH_BYTES],
+    reserved: AtomicU64,
+    filled: AtomicU64,
+    /// The last value at which the other two were equal.
+    whole: AtomicU64,
+}
+
+impl OutputCopy {
+    /// Reserves the next `bytes` of the file, and lets `fill` write those of them that are below the limit.
+    pub fn append(&self, bytes: u64, fill: impl FnOnce(Range<usize>)) {
+        let start = self.reserved.fetch_add(bytes, SeqCst);
+        let within = |offset: u64| offset.min(OUTPUT_BYTES_MAX) as usize;
+        fill(within(start)..within(start + bytes));
+        let filled = self.filled.fetch_add(bytes, SeqCst) + bytes;
+        if filled == self.reserved.load(SeqCst) {
+            self.whole.fetch_max(filled, SeqCst);
+        }
+    }
+
+    /// The length of the file's start that has no unfinished write.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.whole.load(SeqCst).min(OUTPUT_BYTES_MAX)
+    }
 }
 
 /// Bytes of glibc's `cpu_set_t`.
@@ -144,4 +178,23 @@ pub mod likely {
     pub const DATA: u64 = 1;
     /// No divergence of the program: the text says why this replay is impossible, and what to do.
     pub const IMPOSSIBLE: u64 = 2;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{OUTPUT_BYTES_MAX, OutputCopy};
+
+    #[test]
+    fn a_copy_ends_before_an_unfinished_write_and_at_the_limit() {
+        let copy = OutputCopy::default();
+        copy.append(2, |range| assert_eq!(range, 0..2));
+        copy.append(3, |_| {
+            copy.append(4, |range| assert_eq!(range, 5..9));
+            assert_eq!(copy.bytes(), 2);
+        });
+        assert_eq!(copy.bytes(), 9);
+        copy.append(OUTPUT_BYTES_MAX, |range| assert_eq!(range, 9..OUTPUT_BYTES_MAX as usize));
+        copy.append(1, |range| assert!(range.is_empty()));
+        assert_eq!(copy.bytes(), OUTPUT_BYTES_MAX);
+    }
 }

@@ -57,18 +57,19 @@ impl Drop for Keeper {
 }
 
 fn keep(printed: &Printed, shared: &ControlBlock, folder: &Path) -> io::Result<()> {
-    let state = &shared.control().rank.output_hashes;
+    let rank = &shared.control().rank;
+    let state = &rank.output_hashes;
     let (mut pause, mut stored_bytes) = (PERIOD, 0);
     loop {
         futex_wait(state, hashes::KEPT, Some(pause.as_millis().try_into().unwrap_or(u32::MAX)));
-        let (now, began, bytes) = (state.load(Acquire), Instant::now(), printed.bytes());
+        let (now, began, bytes) = (state.load(Acquire), Instant::now(), super::bytes(rank));
         match now {
             hashes::NOT_KEPT => return Ok(()),
-            hashes::COMPLETE => return printed.store(folder),
+            hashes::COMPLETE => return printed.store(rank, folder),
             _ => {}
         }
         // The last store reports a failure.
-        if (now == hashes::WANTED || bytes != stored_bytes) && printed.store(folder).is_ok() {
+        if (now == hashes::WANTED || bytes != stored_bytes) && printed.store(rank, folder).is_ok() {
             stored_bytes = bytes;
         }
         pause = PERIOD.max(began.elapsed() * REST_FACTOR);

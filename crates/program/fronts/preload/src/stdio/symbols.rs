@@ -62,7 +62,8 @@ operations! {
     ERROR => perror psignal psiginfo vwarn vwarnx;
 
     // Reading.
-    on(0) => fgetc getc _IO_getc _IO_peekc_locked getw fgetwc getwc vfscanf __vfscanf vfwscanf;
+    Shape::GetsByte => fgetc getc _IO_getc;
+    on(0) => _IO_peekc_locked getw fgetwc getwc vfscanf __vfscanf vfwscanf;
     on(0) => __isoc99_vfscanf __isoc99_vfwscanf;
     on(1) => ungetc _IO_ungetc ungetwc;
     on(2) => fgets _IO_fgets getline fgetws;

@@ -146,6 +146,20 @@ pub(super) fn buffer(stream: File) -> Range<usize> {
     buffer.base..buffer.end
 }
 
+/// Takes the next byte from the buffer of a stream that only the calling thread uses, as `getc_unlocked` does.
+#[inline(always)]
+pub(super) fn take_byte(stream: File) -> Option<u8> {
+    // SAFETY: the stream is live, and its layout is part of glibc's ABI.
+    let buffer = unsafe { &mut *stream.cast::<Buffer>() };
+    if buffer.read_ptr >= buffer.read_end {
+        return None;
+    }
+    // SAFETY: the position is inside the buffer.
+    let byte = unsafe { *(buffer.read_ptr as *const u8) };
+    buffer.read_ptr += 1;
+    Some(byte)
+}
+
 /// Whether the next write to a stream will allocate a buffer on the heap.
 pub(super) fn wants_buffer(stream: File) -> bool {
     // SAFETY: the stream is live, and its layout is part of glibc's ABI.
