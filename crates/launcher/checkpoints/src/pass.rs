@@ -30,6 +30,8 @@ use std::time::{Duration, Instant};
 const POLL: futex::Timespec = futex::Timespec { tv_sec: 0, tv_nsec: 2_000_000 };
 /// The way to the next breakpoint often takes less than this, which is about the cost of a sleep.
 const SPIN: Duration = Duration::from_micros(30);
+/// A replay that has not halted this long after a termination signal is given up.
+const HALT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// With this much of standard output and standard error echoed before, a pass shows nothing.
 pub(crate) const NO_OUTPUT: [u64; 2] = [u64::MAX; 2];
@@ -317,6 +319,7 @@ impl<'a> Pass<'a> {
         while self.halt().is_none() && start.elapsed() < SPIN {
             std::hint::spin_loop();
         }
+        let mut asked_to_end = None;
         loop {
             if self.halt().is_none() {
                 let _ = futex::wait(&control.gdb.state, futex::Flags::empty(), RUNNING, Some(&POLL));
@@ -348,6 +351,12 @@ impl<'a> Pass<'a> {
             }
             if is_interrupted() {
                 control.gdb.interrupt.store(1, Relaxed);
+                let is_ending = self.blocked.termination_signal().is_some();
+                if is_ending && asked_to_end.get_or_insert_with(Instant::now).elapsed() > HALT_TIMEOUT {
+                    return Err(EngineError::Interrupted);
+                }
+            } else {
+                asked_to_end = None;
             }
             if Instant::now() >= next_tick {
                 next_tick = Instant::now() + TICK;

@@ -15,6 +15,7 @@ use core::ptr::null_mut;
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::constants::errno::EINVAL;
+use relive_sys::linux::procfs;
 use relive_sys::linux::syscall::number::MPROTECT;
 use relive_sys::linux::syscall::{self, syscall6};
 
@@ -188,7 +189,9 @@ pub fn take(size: usize, guard: usize) -> Option<(Stack, Option<usize>)> {
         // The ID changes when the gdb server restores a checkpoint.
         let slot = control::is_debugged().then(|| control::turns().get(former.index as usize)).flatten();
         let tid = || slot.map_or(former.tid, |slot| slot.tid.load(Ordering::Relaxed));
-        while syscall::thread_exists(control::pid(), tid()) {
+        // The thread that took the checkpoint leads the restored process, and so stays a zombie.
+        let is_zombie = || tid() == control::pid() && procfs::is_gone(control::pid(), tid());
+        while syscall::thread_exists(control::pid(), tid()) && !is_zombie() {
             syscall::futex_wait(&never, 0, Some(PAUSE_MS));
         }
         // The previous owner's last actions happen before what follows here.
