@@ -1,4 +1,4 @@
-//! A test suite for `relive why`: one test crashes, one fails an assertion, and one deadlocks.
+//! A test suite for `relive why`: two tests crash, two fail an assertion, and one deadlocks.
 #![cfg(test)]
 
 use std::sync::atomic::{AtomicPtr, AtomicU32, Ordering::SeqCst};
@@ -27,4 +27,21 @@ fn panics() {
 fn hangs() {
     let (_sender, receiver) = mpsc::channel::<()>();
     receiver.recv().unwrap(); // awaited
+}
+
+#[test]
+fn joins() {
+    TOTAL.store(5, SeqCst); // joins: stored
+    let worker = thread::spawn(|| {
+        let total = TOTAL.load(SeqCst); // joins: read
+        assert_eq!(total, 8);
+    });
+    worker.join().unwrap();
+}
+
+#[test]
+fn frees() {
+    thread::spawn(|| CURRENT.store(64 as *mut u32, SeqCst)).join().unwrap(); // frees: stored
+    // SAFETY: none; this is the bug.
+    drop(unsafe { Box::from_raw(CURRENT.load(SeqCst)) });
 }

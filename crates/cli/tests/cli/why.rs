@@ -234,12 +234,19 @@ fn a_failure_is_found_through_cargo_test() {
     let site = Site::new().with_variable("RUST_BACKTRACE", "0").with_variable("CARGO_TARGET_DIR", "target");
     site.write("Cargo.toml", "[workspace]\n[package]\nname = 'suite'\nedition = '2024'\n[lib]\npath = 'suite.rs'\n");
     site.run("cp \"$GUESTS\"/why/suite.rs . && cargo test --offline --lib --no-run").expect_code(0);
-    for (test, kind) in [("crashes", "bad_read"), ("panics", "panic")] {
+    for (test, kind) in [("crashes", "bad_read"), ("panics", "panic"), ("joins", "panic"), ("frees", "bad_free")] {
         record(&site, &format!("cargo test --offline --lib {test}"));
         let answer = why(&site, "T");
         assert!(answer["failure"]["kind"] == kind && answer["process"]["arguments"][1] == test, "{answer}");
         expect_marked_links(&answer, "suite.rs", test);
     }
+}
+
+#[test(full)]
+fn the_stack_of_the_thread_that_took_a_checkpoint_is_used_again() {
+    let site = built("why/reused_stacks.c", "-g");
+    record(&site, "--level serial ./guest");
+    expect_marked_links(&why(&site, "T"), "reused_stacks.c", "all");
 }
 
 #[test(full)]

@@ -13,6 +13,7 @@ mod fatal_call;
 mod follow;
 mod forked;
 mod go;
+mod joined;
 pub mod json;
 mod layout;
 mod naming;
@@ -34,7 +35,7 @@ use layout::Layout;
 use naming::Namer;
 use past::Past;
 use relive_checkpoints::EngineError;
-use relive_checkpoints::inspector::{Finish, Inspector};
+use relive_checkpoints::inspector::{Finish, Inspector, Step};
 use relive_checkpoints::note::Note;
 use relive_debuginfo::names::lookup::LookupError;
 use relive_languages::Language;
@@ -227,20 +228,7 @@ fn examine<'a>(
     let is_interpreted = exit.exception.is_some() || matches!(language, Some(Language::Python | Language::Java));
     let namer = Namer::new(replayer.recording(), &layout, &options, reader);
     let past = &mut Past::new(inspector, layout);
-    let start = match ending {
-        Ending::Position => position::start(&last),
-        Ending::Signal(signal) => {
-            let step = past.step_before(last.thread, Moment::after(last.at.clock))?;
-            start::of_signal(past, &namer, step.ok_or(EngineError::Unrepeatable)?, &last, signal)?
-        }
-        Ending::UnhandledSignal(signal) => start::of_signal(past, &namer, last, &last, signal)?,
-        Ending::Other(Failure::Panic) if let Some(start) = go::of_fault(past, &namer, &last)? => start,
-        // Their lines and their variables are not those of the machine code that exits.
-        Ending::Other(failure) if is_interpreted => {
-            start::Start { failure, step: last, suspect: start::Suspect::Nothing }
-        }
-        Ending::Other(failure) => start::without_signal(past, &namer, &last, failure, entry)?,
-    };
+    let start = start_at(past, &namer, ending, last, entry, is_interpreted, &mut notes)?;
     let site = namer.site(past, exit.call.unwrap_or(start.step.at))?;
     let has_threads = replayer.recording().process(question.process.number).is_some_and(|it| it.threads.len() > 1);
     let mut chains = Vec::new();
@@ -268,6 +256,36 @@ fn examine<'a>(
         notes.extend(namer.symbols().advice().into_iter().filter(|note| modules.iter().any(|it| note.starts_with(it))));
     }
     Ok(Explanation { arguments, language, failure: start.failure, site, exception: exit.exception, chains, notes })
+}
+
+/// What has failed at the step `last`, and which value to follow. `entry` is an address in the program.
+fn start_at(
+    past: &mut Past<'_>,
+    namer: &Namer<'_>,
+    ending: Ending,
+    last: Step,
+    entry: u64,
+    is_interpreted: bool,
+    notes: &mut Vec<String>,
+) -> Result<start::Start, EngineError> {
+    Ok(match ending {
+        Ending::Position => position::start(&last),
+        Ending::Signal(signal) => {
+            let step = past.step_before(last.thread, Moment::after(last.at.clock))?;
+            start::of_signal(past, namer, step.ok_or(EngineError::Unrepeatable)?, &last, signal)?
+        }
+        Ending::UnhandledSignal(signal) => start::of_signal(past, namer, last, &last, signal)?,
+        Ending::Other(Failure::Panic) if let Some(start) = go::of_fault(past, namer, &last)? => start,
+        // Their lines and their variables are not those of the machine code that exits.
+        Ending::Other(failure) if is_interpreted => {
+            start::Start { failure, step: last, suspect: start::Suspect::Nothing }
+        }
+        Ending::Other(Failure::Panic) if !past.layout.is_go() => {
+            let first = joined::first_panic(past, namer, last, notes)?;
+            start::without_signal(past, namer, &first, Failure::Panic, entry)?
+        }
+        Ending::Other(failure) => start::without_signal(past, namer, &last, failure, entry)?,
+    })
 }
 
 /// Halts the process at its fatal signal, its last panic or its last system call.
@@ -316,6 +334,7 @@ fn replay_to_failure(
 }
 
 /// Where the first replay has halted.
+#[derive(Clone, Copy)]
 enum Ending {
     Signal(u32),
     /// Before the last instruction. The signal was blocked, or the stack had no room for the runtime's handler.

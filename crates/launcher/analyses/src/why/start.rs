@@ -63,6 +63,9 @@ pub(super) fn of_signal(
     {
         return Ok(start);
     }
+    if faulting_access(past, crash).is_some() {
+        step = before_returning_handler(past, &step, crash)?.unwrap_or(step);
+    }
     if let Some(function) = past.layout.heap_function(step.at.ip) {
         return in_allocator(past, &step, function);
     }
@@ -87,6 +90,27 @@ pub(super) fn of_signal(
         SIGILL => Start { failure: Failure::Signal, step: call, suspect: Suspect::Condition(Box::new(step)) },
         _ => Start { failure: Failure::Signal, step: call, suspect: Suspect::Nothing },
     })
+}
+
+/// The last step before a signal handler, if `step` returns from it to `crash`. Rust's handler returns so that the fault comes again,
+/// and inside the allocator that makes no further step.
+fn before_returning_handler(past: &mut Past<'_>, step: &Step, crash: &Step) -> Result<Option<Step>, EngineError> {
+    /// The runtime calls the handler, so its own frames lie before the kernel's.
+    const FRAMES_BYTES: usize = 8192;
+    if step.instruction.mnemonic() != Mnemonic::Ret {
+        return Ok(None);
+    }
+    let frame = past.inspector.go_to(step.at)?.get(Register::RSP);
+    let saved = [crash.get(Register::RSP), crash.at.ip].map(u64::to_le_bytes);
+    if !past.inspector.read(frame, FRAMES_BYTES)?.as_chunks::<8>().0.windows(2).any(|words| words == saved) {
+        return Ok(None);
+    }
+    let mut earlier = *step;
+    while frame.wrapping_sub(earlier.get(Register::RSP)) < NEAR_BYTES {
+        let Some(previous) = past.previous(&earlier)? else { return Ok(None) };
+        earlier = previous;
+    }
+    Ok(Some(earlier))
 }
 
 /// Examines a panic, an exit or the end of the recording at `last`. `entry` is an address in the program.
