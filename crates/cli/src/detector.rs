@@ -147,6 +147,12 @@ pub(crate) fn analyse_until_stopped(
     }
     if !settings.quiet {
         missing::report_outdated(&replayer, false);
+        if let Some(language) = scope::interpreted_language(&replayer) {
+            message::say(format_args!(
+                "the detector sees only native accesses, and cannot name the variables or lines of {language}; for a bug \
+                 in those, use `relive hunt --why`"
+            ));
+        }
     }
     let unseen = unseen_programs(replayer.recording(), folder)?;
     let after_end = after_early_end(replayer.recording());

@@ -166,7 +166,7 @@ struct Code {
     typing: typing::Typing,
     bytes: Vec<u8>,
     /// Cached results of that analysis, by instruction address.
-    known: RefCell<BTreeMap<u64, Option<typed::Reached>>>,
+    known: RefCell<typed::Targets>,
 }
 
 /// The static type of an access.
@@ -342,8 +342,7 @@ impl Symbols {
             Code { typing: typing::typing(&debug.entries(), path, Units::All), bytes, known: RefCell::default() }
         });
         let pc = pc.wrapping_sub(module.raw.bias);
-        let find = || typed::reached(&code.typing, &code.bytes, pc, size);
-        let reached = (*code.known.borrow_mut().entry(pc).or_insert_with(find))?;
+        let reached = code.known.borrow_mut().reached(&code.typing, &code.bytes, pc, size)?;
         let entries = debug.entries();
         let (supplementary, place) = code.typing.types.entry_offset(reached.of)?;
         let of = entries.at_section_offset(supplementary, place)?;

@@ -1,8 +1,10 @@
 //! The variants of the race analysis that a hunt uses.
 
+use relive_debuginfo::frames::VirtualMachine;
 use relive_processes::program_names::Kind;
 use relive_session::replay::Replayer;
 use relive_store::process_tree::{self, Origin};
+use relive_store::saved_files;
 use relive_trace::control::flag;
 
 /// Leaves runners and compilers out of the analysis, unless the trace has nothing else: then such a tool is under test.
@@ -24,4 +26,10 @@ pub fn without_tools(mut replayer: Replayer) -> Replayer {
 pub fn without_lock_order(mut replayer: Replayer) -> Replayer {
     replayer.instrument_mut().flags |= flag::IGNORES_LOCKS;
     replayer
+}
+
+/// The language of a virtual machine among the programs and libraries of the trace, if there is one.
+pub fn interpreted_language(replayer: &Replayer) -> Option<&'static str> {
+    let binaries = saved_files::binaries(replayer.folder(), replayer.recording());
+    binaries.iter().find_map(|(path, _)| VirtualMachine::language_of(path))
 }

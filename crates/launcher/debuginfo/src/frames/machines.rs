@@ -6,8 +6,16 @@ use crate::stacks::RawModule;
 use object::{Object, ObjectSymbol};
 use std::path::Path;
 
-/// What Java, Python, Node.js, Ruby and Perl export to their hosts and extensions.
-const EXPORTS: [&str; 5] = ["JNI_CreateJavaVM", "Py_Initialize", "node_module_register", "ruby_init", "perl_alloc"];
+/// What each machine exports to its hosts and extensions, and its language.
+const EXPORTS: [(&str, &str); 7] = [
+    ("JNI_CreateJavaVM", "Java"),
+    ("Py_Initialize", "Python"),
+    ("node_module_register", "JavaScript"),
+    ("ruby_init", "Ruby"),
+    ("perl_alloc", "Perl"),
+    ("enif_alloc", "Erlang"),
+    ("coreclr_initialize", ".NET"),
+];
 
 /// The modules of a process that interpret its program.
 #[derive(Debug)]
@@ -16,10 +24,7 @@ pub struct VirtualMachine {
 }
 
 fn is_machine(module: &Path) -> bool {
-    let has_export = |file: &elf::Elf<'_>| {
-        file.dynamic_symbols().any(|it| it.is_definition() && it.name().is_ok_and(|name| EXPORTS.contains(&name)))
-    };
-    elf::with_elf(module, has_export) == Some(true)
+    VirtualMachine::language_of(module).is_some()
 }
 
 fn has_source(frame: &Frame) -> bool {
@@ -27,6 +32,14 @@ fn has_source(frame: &Frame) -> bool {
 }
 
 impl VirtualMachine {
+    /// The language that the file `module` runs, if it is a virtual machine.
+    pub fn language_of(module: &Path) -> Option<&'static str> {
+        elf::with_elf(module, |file| {
+            let mut names = file.dynamic_symbols().filter(ObjectSymbol::is_definition).filter_map(|it| it.name().ok());
+            names.find_map(|name| EXPORTS.iter().find(|(export, _)| *export == name)).map(|&(_, language)| language)
+        })?
+    }
+
     /// Whether `frame` is in a virtual machine whose source is not at hand.
     pub fn has(frame: &Frame) -> bool {
         !has_source(frame) && frame.module.as_ref().is_some_and(|module| is_machine(module.as_ref()))

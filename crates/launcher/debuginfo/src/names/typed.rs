@@ -90,16 +90,26 @@ pub(super) struct Reached {
     pub(super) is_atomic: bool,
 }
 
-/// The target of the `size`-byte access that the instruction at `pc` makes.
-pub(super) fn reached(typing: &Typing, bytes: &[u8], pc: u64, size: u64) -> Option<Reached> {
-    let typed = typing.functions.iter().find(|typed| typed.ranges.iter().any(|range| range.contains(&pc)))?;
-    let file = File::new(typing, bytes)?;
-    let function = Function::new(&file, typed);
-    let mut flow = Flow::new(&function);
-    flow.follow();
-    let pointer = flow.pointer_at(pc)?;
-    let is_atomic = pointer.leaf(typing, size as usize).shared == Shared::Atomic;
-    Some(Reached { of: pointer.of, at: u64::try_from(pointer.at).ok()?, is_atomic })
+/// The targets of the instructions in the functions that were analysed. An interpreter's loop takes long, and has many races.
+#[derive(Default)]
+pub(super) struct Targets(HashMap<u64, Option<Pointer>>);
+
+impl Targets {
+    /// The static target of the `size`-byte access at `pc`. `bytes` are those of the file.
+    pub(super) fn reached(&mut self, typing: &Typing, bytes: &[u8], pc: u64, size: u64) -> Option<Reached> {
+        if !self.0.contains_key(&pc)
+            && let Some(typed) = typing.functions.iter().find(|it| it.ranges.iter().any(|range| range.contains(&pc)))
+            && let Some(file) = File::new(typing, bytes)
+        {
+            let function = Function::new(&file, typed);
+            let mut flow = Flow::new(&function);
+            flow.follow();
+            flow.collect_targets(&mut self.0);
+        }
+        let pointer = (*self.0.entry(pc).or_default())?;
+        let is_atomic = pointer.leaf(typing, size as usize).shared == Shared::Atomic;
+        Some(Reached { of: pointer.of, at: u64::try_from(pointer.at).ok()?, is_atomic })
+    }
 }
 
 /// Maps each word that the loader relocates to an address in this file to that address.

@@ -6,16 +6,18 @@ use super::launcher;
 use crate::access_tool;
 use crate::identify::Updates;
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::Range;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
+use relive_happens_before::Table;
 use relive_sys::linux::maps;
 use relive_sys::sync::lock::Lock;
 use relive_trace::races::queries::{ATOMIC_MOVES, CHUNK_BYTES, INSTRUCTION, Meaning};
 
-const RECENT_SLOTS: usize = 1 << 13;
+/// A virtual machine has tens of thousands of instructions that touch its atomic variables.
+const RECENT_SLOTS: usize = 1 << 15;
 
 pub(crate) struct Instructions {
     known: Lock<Known>,
@@ -26,7 +28,7 @@ pub(crate) struct Instructions {
 #[derive(Default)]
 struct Known {
     mappings: Vec<Mapping>,
-    meanings: BTreeMap<u64, Meaning>,
+    meanings: Table<Meaning>,
     /// The start of each chunk whose atomic moves are in `moves`.
     chunks: BTreeSet<u64>,
     moves: BTreeSet<u64>,

@@ -9,7 +9,7 @@ use super::{Accessed, Found, Pointer};
 use iced_x86::{ConditionCode, FlowControl, Instruction, InstructionInfoFactory, Mnemonic, OpAccess, OpKind, Register};
 use relive_patch::atomics::Access;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The known pointers at one instruction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -95,15 +95,12 @@ impl<'f, 't, 'c> Flow<'f, 't, 'c> {
         self.each(&mut |instruction, state| self.collect_access(instruction, state, found));
     }
 
-    /// The target of the memory operand of the instruction at `at`.
-    pub(super) fn pointer_at(&self, at: u64) -> Option<Pointer> {
-        let mut found = None;
+    /// Adds the target of each instruction's memory operand to `targets`.
+    pub(super) fn collect_targets(&self, targets: &mut HashMap<u64, Option<Pointer>>) {
         self.each(&mut |instruction, state| {
-            if instruction.ip() == at && has_memory(instruction) {
-                found = self.operand_target(instruction, state).0;
-            }
+            let target = if has_memory(instruction) { self.operand_target(instruction, state).0 } else { None };
+            targets.entry(instruction.ip()).or_insert(target);
         });
-        found
     }
 
     /// Calls `visit` with each instruction and the state before it.
