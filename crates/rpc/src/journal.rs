@@ -9,7 +9,7 @@ use crate::plan::{Plan, paced_mark};
 use crate::task::Task;
 use relive_interface::{LogRpcEvent, Mode, Recorded, Rpc, RpcEvent, RpcExtension, Slice, Tape};
 use relive_tape::rpc::{Check, Encoder, Note, Record, RequestId, TaskId};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Display;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -40,7 +40,7 @@ pub(crate) struct Writer {
     bytes: Vec<u8>,
     pub(crate) fields: Fields,
     events: u64,
-    peers: HashSet<String>,
+    peers: BTreeSet<String>,
     has_paced_mark: bool,
     /// In a replay: replies that have not yet reached the point where they broke off for their callers.
     owed_replies: usize,
@@ -80,7 +80,7 @@ impl Journal {
             bytes: Vec::new(),
             fields: Fields::default(),
             events: 0,
-            peers: HashSet::new(),
+            peers: BTreeSet::new(),
             has_paced_mark: false,
             owed_replies: plan.as_ref().map_or(0, |plan| plan.cut_replies.len()),
             waits: BTreeMap::new(),

@@ -237,7 +237,8 @@ async fn record<E, F>(
 where
     F: Future<Output = Result<Response, E>>,
 {
-    let permit = waiting(&mut request, entry.permit()).await;
+    // Without a limit nothing waits, and the future of each request stays small.
+    let permit = if entry.has_limit() { Box::pin(waiting(&mut request, entry.permit())).await } else { None };
     let (task, [of_request, of_reply]) = entry.record_admission(journal, request.uri().path(), &id);
     let mut handler = Handler::new(task, of_reply, permit);
     let request = request.map(|body| handler.watch_request(body, of_request));

@@ -95,7 +95,11 @@ impl FromStr for RequestId {
 
     fn from_str(text: &str) -> Result<Self, Malformed> {
         let number = |digits: &str| digits.parse().ok().filter(|_| !digits.starts_with('+')).ok_or(Malformed);
-        let [processor, entry, path, last] = text.split('/').collect::<Vec<_>>()[..] else { return Err(Malformed) };
+        let mut parts = text.split('/');
+        let [Some(processor), Some(entry), Some(path), Some(last), None] = core::array::from_fn(|_| parts.next())
+        else {
+            return Err(Malformed);
+        };
         if !crate::is_valid_name(processor) || !is_valid_entry(entry) {
             return Err(Malformed);
         }

@@ -74,13 +74,12 @@ fn message(mut rest: &[u8], depth: u32) -> Option<Value> {
     let mut run = None;
     while !rest.is_empty() {
         let tag = varint(&mut rest).filter(|&tag| tag >= 8)?;
-        let value = value(tag, &mut rest, depth)?;
-        let field = value.digest.then(Digest::of_word(tag));
+        let value = field(tag, &mut rest, depth)?;
         if !value.may_be_entry || run != Some(tag) {
             digest.content = mix(digest.content, 0);
         }
-        digest.content = digest.content.wrapping_add(field.content);
-        digest.order = mix(digest.order, field.order);
+        digest.content = digest.content.wrapping_add(value.digest.content);
+        digest.order = mix(digest.order, value.digest.order);
         run = value.may_be_entry.then_some(tag);
         may_be_entry &= (last_number + 1..=2).contains(&(tag >> 3));
         last_number = tag >> 3;
@@ -88,32 +87,38 @@ fn message(mut rest: &[u8], depth: u32) -> Option<Value> {
     Some(Value { digest, may_be_entry })
 }
 
+/// Takes a value, and chains its `tag` to it.
 #[inline(always)]
-fn value(tag: u64, rest: &mut &[u8], depth: u32) -> Option<Value> {
+fn field(tag: u64, rest: &mut &[u8], depth: u32) -> Option<Value> {
     let word = match tag & 7 {
         0 => varint(rest)?,
         1 => u64::from_le_bytes(rest.split_off(..8)?.try_into().ok()?),
         2 => {
             let length = usize::try_from(varint(rest)?).ok()?;
-            return Some(delimited(rest.split_off(..length)?, depth + 1));
+            let value = delimited(rest.split_off(..length)?, depth + 1);
+            return Some(Value { digest: value.digest.then(Digest::of_word(tag)), ..value });
         }
         // The start and the end of a group.
         3 | 4 => 0,
         5 => u32::from_le_bytes(rest.split_off(..4)?.try_into().ok()?).into(),
         _ => return None,
     };
-    Some(Value { digest: Digest::of_word(word), may_be_entry: false })
+    Some(Value { digest: Digest::of_word(mix(word, tag)), may_be_entry: false })
 }
 
 /// Takes a number in its shortest form. Other forms would give two strings of bytes the same checksum.
 #[inline(always)]
 fn varint(rest: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for index in 0..10 {
+    let first = *rest.split_off_first()?;
+    if first < 0x80 {
+        return Some(first.into());
+    }
+    let mut number = u64::from(first & 0x7f);
+    for index in 1..10 {
         let byte = *rest.split_off_first()?;
         number |= u64::from(byte & 0x7f) << (7 * index);
         if byte < 0x80 {
-            let is_shortest = (index == 0 || byte != 0) && (index < 9 || byte == 1);
+            let is_shortest = byte != 0 && (index < 9 || byte == 1);
             return is_shortest.then_some(number);
         }
     }

@@ -104,6 +104,10 @@ impl Entry {
         Arc::clone(self.permits.as_ref()?).acquire_owned().await.ok()
     }
 
+    pub(super) fn has_limit(&self) -> bool {
+        self.permits.is_some()
+    }
+
     fn handler_task(&self, journal: &'static Journal, position: u64) -> Arc<Task> {
         Task::new(journal, TaskId { entry: self.name.clone(), path: vec![position + 1] })
     }

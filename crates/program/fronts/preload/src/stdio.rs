@@ -44,6 +44,8 @@ enum Shape {
     On(Which),
     /// `getc`
     GetsByte,
+    /// `ungetc`
+    ReturnsByte,
     /// Writes bytes to one stream.
     Prints(Which),
     /// Operates without locking on one stream that the program has locked or owns.
@@ -163,7 +165,13 @@ unsafe extern "C" fn step(call: *mut Operating) -> usize {
     let shape = call.subject.shape;
     match shape {
         Shape::On(which) | Shape::Prints(which) => on(call, which),
-        Shape::GetsByte if call.state == START && gets_buffered_byte(call) => 0,
+        Shape::GetsByte if within_buffer(call, |[stream, ..]| waiting::take_byte(stream as File)) => 0,
+        Shape::ReturnsByte
+            if within_buffer(call, |[byte, stream, ..]| waiting::return_byte(stream as File, byte as i32)) =>
+        {
+            0
+        }
+        Shape::ReturnsByte => on(call, Which::Argument(1)),
         Shape::GetsByte => on(call, Which::Argument(0)),
         Shape::Bare(which) => bare(call, which),
         Shape::Opens { by_name } => open_close::opens(call, by_name),
@@ -197,16 +205,16 @@ fn on(call: &mut Operating, which: Which) -> usize {
     0
 }
 
-/// Does all of a `getc` that takes no event and cannot block. Parsers call it for each byte of their input.
+/// Does all of a `getc` or `ungetc` that takes no event and cannot block. Parsers call them for each byte of their input.
 ///
 /// A recording of the environment must run libc's code, as its replay will.
 #[inline(always)]
-fn gets_buffered_byte(call: &mut Operating) -> bool {
-    if thread_mode() != Mode::Record || control::has_environment() {
+fn within_buffer(call: &mut Operating, operation: impl FnOnce([usize; 6]) -> Option<u8>) -> bool {
+    if call.state != START || thread_mode() != Mode::Record || control::has_environment() {
         return false;
     }
     if let Some(thread) = thread::current_if_known().filter(|thread| thread.was_always_single_threaded())
-        && let Some(byte) = waiting::take_byte(call.frame.args[0] as File)
+        && let Some(byte) = operation(call.frame.args)
     {
         thread.count_call();
         record::deliver_deferred_signals();

@@ -65,7 +65,8 @@ operations! {
     Shape::GetsByte => fgetc getc _IO_getc;
     on(0) => _IO_peekc_locked getw fgetwc getwc vfscanf __vfscanf vfwscanf;
     on(0) => __isoc99_vfscanf __isoc99_vfwscanf;
-    on(1) => ungetc _IO_ungetc ungetwc;
+    Shape::ReturnsByte => ungetc _IO_ungetc;
+    on(1) => ungetwc;
     on(2) => fgets _IO_fgets getline fgetws;
     on(3) => fread _IO_fread __fgets_chk __fgetws_chk getdelim __getdelim;
     on(4) => __fread_chk;

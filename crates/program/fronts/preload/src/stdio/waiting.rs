@@ -160,6 +160,22 @@ pub(super) fn take_byte(stream: File) -> Option<u8> {
     Some(byte)
 }
 
+/// Undoes [`take_byte`], if that has given `wanted`.
+#[inline(always)]
+pub(super) fn return_byte(stream: File, wanted: i32) -> Option<u8> {
+    const EOF_SEEN: u32 = 0x10;
+    let byte = u8::try_from(wanted).ok()?;
+    // SAFETY: the stream is live, and its layout is part of glibc's ABI.
+    let buffer = unsafe { &mut *stream.cast::<Buffer>() };
+    // SAFETY: the byte before the position is read only if it is inside the buffer.
+    if buffer.read_ptr <= buffer.read_base || unsafe { *((buffer.read_ptr - 1) as *const u8) } != byte {
+        return None;
+    }
+    buffer.read_ptr -= 1;
+    buffer.flags &= !EOF_SEEN;
+    Some(byte)
+}
+
 /// Whether the next write to a stream will allocate a buffer on the heap.
 pub(super) fn wants_buffer(stream: File) -> bool {
     // SAFETY: the stream is live, and its layout is part of glibc's ABI.
