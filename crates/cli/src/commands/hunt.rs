@@ -1,5 +1,6 @@
 //! `relive hunt`: records a program under adversarial schedules until it fails, and keeps the trace of that run.
 
+mod again;
 mod decided;
 mod explanation;
 mod fences;
@@ -20,6 +21,8 @@ use explanation::Attempt;
 use indicatif::{ProgressBar, ProgressStyle};
 use limit::Limit;
 use relive_hunt::Found;
+use relive_hunt::again::Again;
+use relive_hunt::recipe::Recipe;
 use relive_hunt::{Failure, HuntError, HuntOptions, Hunted, RUNS_MAX, Summary, TestPrograms, Variation, explain, hunt};
 use relive_processes::cpu_features::CpuLevel;
 use relive_processes::launch::signals::is_asked_to_end;
@@ -30,7 +33,7 @@ use relive_session::mpi::Launcher;
 use relive_session::record::random_seed;
 use relive_store::Store;
 use relive_store::file_store::FileStore;
-use report::Why;
+use report::{Catch, Why};
 use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::fs;
@@ -54,11 +57,11 @@ const SCRATCH_PREFIX: &str = ".hunt.";
 long, or does not pass --check. The program reads no standard input, and only the output of the failed run is shown.
 
 The exit status is 66 if a run failed, 0 if none did, and 125, 126 or 127 as for `relive record`. It is also 125 if a \
-test runner ran no test, or a run was recorded only in part."
+test runner ran no test, a run was recorded only in part, or --again did not reach the places of its recipe."
 )]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct HuntArgs {
-    /// Stop after this many runs [default: 1000, or no limit with --time]
+    /// Stop after this many runs [default: 1000, fewer with --again, or no limit with --time]
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     runs: Option<u64>,
     /// End after this time, such as 90s or 10m, but finish the first run and one that seems to hang; --why gets what is left, and at least a quarter of it
@@ -87,9 +90,13 @@ pub(crate) struct HuntArgs {
     allow_no_tests: bool,
     /// Explain the failure: find the preemption, stall or input that decides it, and follow the bad value backwards
     ///
-    /// This runs the program up to 500 more times. The passing run's trace is the folder `passing` in the failing one's.
+    /// This runs the program up to 1,000 more times. The passing run's trace is the folder `passing` in the failing one's,
+    /// and the recipe for --again is `recipe.json` there.
     #[arg(long)]
     why: bool,
+    /// Check a fix: aim most runs at the failure that --why has explained in this trace, pack or recipe file
+    #[arg(long, value_name = "TRACE")]
+    again: Option<PathBuf>,
     /// Count a run with a data race as failed, and steer runs towards races that the order of locks has hidden
     #[arg(long)]
     races: bool,
@@ -171,6 +178,9 @@ pub(super) fn run(options: &HuntArgs) -> Result<u8> {
     if !options.vary.is_empty() && Launcher::of(&program)?.is_some() {
         bail!("hunt in an MPI job: --vary needs the serial level; leave it out");
     }
+    if options.again.is_some() && Launcher::of(&program)?.is_some() {
+        bail!("hunt in an MPI job: --again needs the serial level; leave it out");
+    }
     if options.max_stall.is_zero() && options.vary.iter().any(|word| word == "clock") {
         bail!("hunt: --vary clock ends a day during a stall; leave out --max-stall 0");
     }
@@ -206,12 +216,19 @@ pub(super) fn run(options: &HuntArgs) -> Result<u8> {
 
 fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u8> {
     let relive = std::env::current_exe().context("find relive's own executable")?;
-    let runs = options.runs.or(options.time.is_none().then_some(DEFAULT_RUNS));
+    let recipe = options.again.as_deref().map(|named| again::load(named, options)).transpose()?;
+    let runtime = recipe.is_some().then(embedded::runtime).transpose()?;
+    let runs =
+        options.runs.or(options.time.is_none().then(|| recipe.as_ref().map_or(DEFAULT_RUNS, Recipe::usual_runs)));
+    let mut record_options = options.record_options();
+    if !options.spurious_wakeups && recipe.as_ref().is_some_and(|recipe| recipe.spurious_wakeups) {
+        record_options.push("--spurious-wakeups".into());
+    }
     let settings = HuntOptions {
         relive: &relive,
         command: &options.program,
         test_programs: None,
-        record_options: &options.record_options(),
+        record_options: &record_options,
         scratch,
         runs: runs.unwrap_or(u64::MAX),
         time: options.time,
@@ -225,6 +242,7 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
         fails_on_races: options.races,
         suppressions: &options.suppressions,
         logs_thread_runs: options.why,
+        again: recipe.as_ref().zip(runtime.as_ref()).map(|(recipe, runtime)| Again { recipe, runtime }),
     };
     let start = Instant::now();
     let built = with_spinner("building the tests", options.quiet, || TestPrograms::build(&settings));
@@ -268,13 +286,23 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
                 }
                 (true, true) => matches::decide(settings, &found, &summary, deadline, options.quiet).map(Why::Matches),
             };
-            (FOUND, report::keep_and_report(&found, why.as_ref(), named, limit, options)?)
+            (
+                FOUND,
+                report::keep_and_report(
+                    Catch { settings, summary: &summary, found: &found },
+                    why.as_ref(),
+                    named,
+                    limit,
+                    options,
+                )?,
+            )
         }
         Hunted::Interrupted(signal) => (exit::of_signal(signal), Value::Null),
         Hunted::Nothing if options.races && (summary.analysed == 0 || summary.undecided > 0) => {
             (OWN_FAILURE, Value::Null)
         }
         Hunted::Nothing if summary.passed == 0 => (OWN_FAILURE, Value::Null),
+        Hunted::Nothing if settings.again.is_some() && !again::has_reached(&summary) => (OWN_FAILURE, Value::Null),
         Hunted::Nothing => (0, Value::Null),
     };
     if options.json {
@@ -284,13 +312,19 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
             "undecided": summary.undecided, "to_decide": summary.to_decide,
             "dropped": summary.dropped(), "clock_divisor": summary.clock_divisor, "strategies": summary.strategies,
             "longest_stall": summary.longest_stall.as_secs_f64(),
+            "again": settings.again.map(|it| again::json(it.recipe, &summary)),
         }))?;
     }
     if failure.is_null() {
         summary.warnings.iter().for_each(|line| message::say(relive_timeline::printable(line.clone())));
     }
     if status == OWN_FAILURE || failure.is_null() && !options.quiet && !options.json {
-        summary::report_no_failure(&summary, seconds, options);
+        match settings.again {
+            Some(Again { recipe, .. }) if summary.undecided == 0 || !options.races => {
+                again::report_no_failure(recipe, &summary, seconds);
+            }
+            _ => summary::report_no_failure(&summary, seconds, options),
+        }
     }
     Ok(status)
 }

@@ -20,7 +20,7 @@ use relive_trace::job::{rank_folder, ranks_in};
 use relive_trace::layout::{FileHeader, end, stop};
 use relive_trace::manifest::{self, Chaos, FileEntry, Hang, Manifest, State};
 use relive_trace::script::ThreadRun;
-use relive_trace::stalls::{Change, Visit};
+use relive_trace::stalls::{Change, Kind, Visit};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -284,9 +284,11 @@ impl Job {
         stalls::total(&self.changes) * self.plan.clock_divisor.unwrap_or(1)
     }
 
-    /// The stalls and variations that the run has had.
+    /// The stalls and variations that the run has had. The holds of a recipe are preemptions.
     pub(super) fn made(&self, visits: &[Visit]) -> Vec<Made> {
-        Made::among(visits, &self.changes)
+        let mut made = Made::among(visits, &self.changes);
+        made.retain(|made| made.visit.kind != Kind::Listed);
+        made
     }
 
     pub(super) fn found(&self, failure: Failure) -> io::Result<Found> {

@@ -5,6 +5,7 @@
 //! detector, whose reports name the instructions at which a preemption matters most.
 #![forbid(unsafe_code)]
 
+pub mod again;
 mod budget;
 mod causes;
 pub mod choices;
@@ -21,6 +22,7 @@ mod native;
 mod own_cost;
 mod phase;
 mod planner;
+pub mod recipe;
 mod recorder;
 pub mod report;
 mod runners;
@@ -110,6 +112,8 @@ pub struct HuntOptions<'a> {
     pub suppressions: &'a [PathBuf],
     /// Each run logs its thread runs, so that [`explain`] can start from the failed one.
     pub logs_thread_runs: bool,
+    /// Most runs follow this recipe.
+    pub again: Option<again::Again<'a>>,
 }
 
 /// How a run failed.
@@ -186,6 +190,12 @@ pub struct Summary {
     pub longest_sleep: Duration,
     /// The variations for which such a run had a call.
     pub variations: Vec<Variation>,
+    /// How many of the runs have followed the recipe.
+    pub aimed: u64,
+    /// What has become of its places. Empty if no plain run has passed.
+    pub places: Vec<again::Reach>,
+    /// Where the failed run was held.
+    pub holds: Vec<String>,
     longest_run: Duration,
     most_cpu_time: Duration,
 }
@@ -259,9 +269,10 @@ pub fn hunt(options: &HuntOptions<'_>, on_passed: &mut dyn FnMut()) -> Result<(H
         blocked,
         planner: Planner::new(options.seed),
         budget: Budget::new(options),
-        summary: Summary::default(),
+        summary: Summary { clock_divisor: options.again.and_then(|it| it.recipe.clock_divisor), ..Summary::default() },
     };
     let hunted = hunt.run(on_passed)?;
+    hunt.summary.places = hunt.planner.aimer.map(|aimer| aimer.reach()).unwrap_or_default();
     let knowledge = hunt.planner.knowledge;
     Ok((hunted, Summary { candidates: knowledge.candidate_count(), races: knowledge.seen, ..hunt.summary }))
 }
@@ -305,6 +316,9 @@ impl Hunt<'_> {
                     Progress::Busy => continue,
                     Progress::Failed(failure) => {
                         let found = job.found(failure)?;
+                        if let Some(aimer) = &self.planner.aimer {
+                            self.summary.holds = aimer.holds_in(&job.visits()?);
+                        }
                         // The other runs would disturb the trials.
                         let files: Vec<_> = jobs.drain(..).map(|job| job.files.clone()).collect();
                         if let Some(found) = self.unless_own_cost(found) {
@@ -325,7 +339,7 @@ impl Hunt<'_> {
                         return Ok(Hunted::Found(Box::new(job.found(Failure::Race)?)));
                     }
                     Progress::Passed => {
-                        self.planner.learn(job, &mut self.summary)?;
+                        self.planner.learn(job, self.options, &mut self.summary)?;
                         self.after_run(job)
                     }
                     Progress::Analysed(analysis, findings) => self.after_analysis(job, analysis, findings),

@@ -1,11 +1,13 @@
 //! Chooses the seed, the strategy and the limits of each run of a hunt, from what the earlier ones have cost.
 
+use super::again::{Aimed, Aimer, Run};
 use super::files::RunFiles;
 use super::job::{Job, RunPlan};
 use super::knowledge::Knowledge;
 use super::stalls::{Log, Planned, Stalls, is_file_allowed};
 use super::{HuntOptions, Summary};
 use relive_session::record::{Chaos, Plan, Steering};
+use std::collections::HashSet;
 use std::io;
 use std::time::Duration;
 
@@ -33,10 +35,18 @@ const STALLS_MARGIN: Duration = Duration::from_secs(2);
 /// A visit gets this many tries for each aim, and one more after so many runs.
 const TRIES: u64 = 3;
 const RUNS_PER_FURTHER_TRY: u64 = 128;
+/// Under `--again`, one run in this many is not aimed, because a fix often brings another bug.
+const RUNS_PER_ORDINARY_RUN: u64 = 4;
 
 #[derive(Debug)]
 pub(super) struct Planner {
     pub(super) knowledge: Knowledge,
+    /// Present under `--again`, once a plain run has passed.
+    pub(super) aimer: Option<Box<dyn Aimer>>,
+    /// The numbers of the aimed runs that have not passed yet.
+    aimed: HashSet<u64>,
+    /// The number of all runs, and of those that are not aimed.
+    started: u64,
     runs: u64,
     seeds_used: u64,
     is_mpi_job: bool,
@@ -52,6 +62,9 @@ impl Planner {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             knowledge: Knowledge::default(),
+            aimer: None,
+            aimed: HashSet::new(),
+            started: 0,
             runs: 0,
             seeds_used: 0,
             is_mpi_job: false,
@@ -64,8 +77,18 @@ impl Planner {
     }
 
     /// Learns from a run that has passed.
-    pub(super) fn learn(&mut self, job: &Job, summary: &mut Summary) -> io::Result<()> {
+    pub(super) fn learn(&mut self, job: &Job, options: &HuntOptions<'_>, summary: &mut Summary) -> io::Result<()> {
         let visits = job.visits()?;
+        let run = Run { trace: &job.files.trace(), visits: &visits };
+        match (&mut self.aimer, options.again) {
+            (Some(aimer), _) if self.aimed.remove(&job.run) => {
+                aimer.learn(run);
+                summary.aimed += 1;
+                return Ok(());
+            }
+            (None, Some(again)) if job.plan.steering == Steering::Plain => self.aimer = Some(again.aimer(run, options)),
+            _ => {}
+        }
         let made = job.made(&visits);
         log::debug!("run {} has passed after {:?}, with {} changes", job.run, job.elapsed(), made.len());
         let stalled: Duration = made.iter().filter_map(super::Made::stall).sum();
@@ -103,12 +126,38 @@ impl Planner {
         self.stalls.next(options.max_stall, options.variations, TRIES + self.runs / RUNS_PER_FURTHER_TRY)
     }
 
+    /// The seed and the plan of the next run, if that follows the recipe.
+    fn next_aimed(&mut self, options: &HuntOptions<'_>, summary: &Summary) -> Option<(u64, Aimed)> {
+        let recipe = options.again?.recipe;
+        if self.started % RUNS_PER_ORDINARY_RUN == 1 {
+            return None;
+        }
+        let mut aimed = self.aimer.as_mut()?.next()?;
+        self.aimed.insert(self.started);
+        aimed.plan.longest_run = summary.longest_run();
+        aimed.plan.overtime = self.overtime(summary);
+        aimed.plan.clock_divisor = summary.clock_divisor;
+        Some((recipe.seed, aimed))
+    }
+
+    fn overtime(&self, summary: &Summary) -> Duration {
+        let divisor = summary.clock_divisor.unwrap_or(1);
+        self.longest_plain_run.map_or(Duration::ZERO, |time| time * OVERTIME_FACTOR * divisor + OVERTIME_MARGIN)
+    }
+
     pub(super) fn next(
         &mut self,
         options: &HuntOptions<'_>,
         summary: &mut Summary,
         shortest_run: Duration,
     ) -> RunPlan<'static> {
+        self.started += 1;
+        let run = self.started;
+        let files = RunFiles(options.scratch.join(run.to_string()));
+        let timeout = options.timeout;
+        if let Some((seed, Aimed { plan, changes })) = self.next_aimed(options, summary) {
+            return RunPlan { run, files, seed, plan, timeout, script: &[], given: None, changes: Some(changes) };
+        }
         let spare_time = options.timeout.saturating_sub(summary.longest_run);
         let delay = (shortest_run * DELAY_FACTOR + DELAY_MIN).min(spare_time / SPARE_TIME_PARTS);
         let is_first_with_slow_clocks = summary.clock_divisor.is_some() && self.longest_plain_run.is_none();
@@ -130,13 +179,10 @@ impl Planner {
                 break chaos;
             }
         };
-        let divisor = summary.clock_divisor.unwrap_or(1);
         let plan = Plan {
             expected_points: self.knowledge.expected_points(),
             longest_run: summary.longest_run(),
-            overtime: self
-                .longest_plain_run
-                .map_or(Duration::ZERO, |time| time * OVERTIME_FACTOR * divisor + OVERTIME_MARGIN),
+            overtime: self.overtime(summary),
             // Rounding keeps noise from changing what a seed does.
             switches: (self.least_cpu_us.unwrap_or(0) / CPU_US_PER_SWITCH).next_power_of_two(),
             spared: if self.runs.is_multiple_of(RUNS_PER_RUN_WITH_TOOLS) {
@@ -148,9 +194,8 @@ impl Planner {
             day_ends_after: planned.as_ref().and_then(|planned| planned.day_ends_after),
             ..plan
         };
-        let files = RunFiles(options.scratch.join(self.runs.to_string()));
         let changes = planned.map(|planned| planned.changes).or((is_plain && is_file_allowed()).then(Vec::new));
-        RunPlan { run: self.runs, files, seed, plan, timeout: options.timeout, script: &[], given: None, changes }
+        RunPlan { run, files, seed, plan, timeout, script: &[], given: None, changes }
     }
 
     fn steer(&mut self, seed: u64, delay: Duration) -> Plan {

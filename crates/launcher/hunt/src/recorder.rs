@@ -1,5 +1,6 @@
 //! The oracle of a real shrinking: records the program under a given schedule, and compares its failure with the hunt's.
 
+use super::again::Aimed;
 use super::files::RunFiles;
 use super::job::{Job, RunPlan};
 use super::launchers::Launchers;
@@ -143,6 +144,14 @@ impl<'a> Recorder<'a> {
             changes.len(),
             changes.first()
         );
+        Ok(Logged { verdict, visits: job.visits()?, files: Files(Some(job.files.clone())) })
+    }
+
+    /// Makes a trial from a recipe alone, with none of the failed run's inputs.
+    pub(super) fn aim(&mut self, Aimed { plan, changes }: Aimed) -> Result<Logged, Stop> {
+        let plan = Plan { longest_run: self.plan.longest_run, clock_divisor: self.plan.clock_divisor, ..plan };
+        let (verdict, job) = self.run(plan, &Inputs { given: None, at_random: None }, &[], Some(changes))?;
+        log::debug!("an aimed trial with {:?}: {verdict:?}", job.plan.steering);
         Ok(Logged { verdict, visits: job.visits()?, files: Files(Some(job.files.clone())) })
     }
 

@@ -30,7 +30,7 @@ fn time_of_day(nanoseconds: u64) -> impl std::fmt::Display {
     humantime::format_rfc3339_micros(UNIX_EPOCH + Duration::from_nanos(nanoseconds))
 }
 
-fn call_name(visit: &Visit) -> Option<&'static str> {
+pub(crate) fn call_name(visit: &Visit) -> Option<&'static str> {
     Some(relive_syscall_table::find(visit.location.call? as usize)?.name)
 }
 

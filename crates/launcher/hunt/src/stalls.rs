@@ -6,7 +6,7 @@ mod log;
 use super::shared_file::SharedFile;
 use aims::Aim;
 use fastrand::Rng;
-pub(super) use log::{Log, periodic_threads};
+pub(super) use log::{Log, periodic_threads, rank};
 use relive_trace::stalls::{Action, CHANGES_MAX, Change, StallFile, VISITS_MAX, Visit};
 use rustix::process::{Resource, getrlimit};
 use std::collections::HashMap;

@@ -22,7 +22,7 @@ const TICKS_BEFORE: u64 = 10_000;
 const RUN_TICKS_MAX: u64 = 30_000;
 const TICKS_MAX: u64 = 90_000;
 
-fn inspect<T>(
+pub(super) fn inspect<T>(
     replayer: Replayer,
     process: u32,
     work: impl FnOnce(&Replayer, &mut Inspector<'_>) -> Result<T, LogicalError>,

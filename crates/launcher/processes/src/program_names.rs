@@ -169,6 +169,15 @@ impl Kind {
     }
 }
 
+/// The name of a program without the hash that Cargo appends, which changes with the build's settings.
+pub fn without_hash(name: &str) -> &str {
+    const HASH_DIGITS: usize = 16;
+    match name.rsplit_once('-') {
+        Some((stem, hash)) if hash.len() == HASH_DIGITS && hash.bytes().all(|digit| digit.is_ascii_hexdigit()) => stem,
+        _ => name,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::Kind;

@@ -33,6 +33,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::symlink;
 use std::path::{Component, Path, PathBuf};
 
+/// The file in which `relive hunt --why` leaves the recipe for `--again`.
+pub const RECIPE: &str = "recipe.json";
 /// The name of the link to the most recent trace.
 const LATEST: &str = "latest";
 
@@ -124,6 +126,19 @@ impl Store {
     /// # Errors
     /// [`StoreError::Create`] if the file system refuses.
     pub fn create(&self, program: &OsStr) -> Result<PathBuf, StoreError> {
+        self.reserve(program).inspect(|folder| self.make_latest(folder))
+    }
+
+    /// Points `latest` at a folder of this store.
+    pub fn make_latest(&self, folder: &Path) {
+        self.point_latest(&folder_name(folder.as_os_str()));
+    }
+
+    /// Like [`Self::create`], for a trace that may not be kept. It leaves `latest` alone.
+    ///
+    /// # Errors
+    /// [`StoreError::Create`] if the file system refuses.
+    pub fn reserve(&self, program: &OsStr) -> Result<PathBuf, StoreError> {
         let fail = |path: &Path, cause| StoreError::Create { path: path.to_owned(), cause };
         private_folder::create_all(&self.root).map_err(|cause| fail(&self.root, cause))?;
         let name = folder_name(program);
@@ -132,10 +147,7 @@ impl Store {
             let entry = format!("{name}-{number}");
             let path = self.root.join(&entry);
             match private_folder::create(&path) {
-                Ok(()) => {
-                    self.point_latest(&entry);
-                    return Ok(path);
-                }
+                Ok(()) => return Ok(path),
                 Err(cause) if cause.kind() == ErrorKind::AlreadyExists => number += 1,
                 Err(cause) => return Err(fail(&path, cause)),
             }

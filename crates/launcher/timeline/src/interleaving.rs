@@ -103,6 +103,12 @@ impl Row {
         row
     }
 
+    /// The frames of its place and of its callers.
+    pub fn shown_frames(&self) -> impl Iterator<Item = &Frame> {
+        let is_shown = |place: Place| place == self.place || self.callers.contains(&place);
+        self.stack.iter().filter(move |frame| is_shown(Place::of(frame)))
+    }
+
     /// Places the step at the first frame of `stack`.
     pub fn move_to(&mut self, stack: Vec<Frame>) {
         self.place = stack.first().map(Place::of).unwrap_or_default();

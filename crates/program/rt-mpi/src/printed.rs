@@ -8,8 +8,8 @@ use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use relive_rt::state::checked_memory::is_readable;
 use relive_rt::state::{control, thread};
 use relive_sys::linux::constants::open::S_IFMT;
-use relive_sys::linux::syscall::number::{WRITE, WRITEV};
 use relive_sys::linux::syscall;
+use relive_sys::linux::syscall::number::{WRITE, WRITEV};
 use relive_trace::control::rank::{OUTPUT_BYTES_MAX, hashes};
 use relive_trace::control::timeout::Timeout;
 
@@ -80,7 +80,8 @@ fn mapping(stream: usize) -> Option<*mut u8> {
     static ADDRESSES: [AtomicUsize; 2] = [const { AtomicUsize::new(0) }; 2];
     if ADDRESSES[stream].load(Acquire) == 0 {
         let path = &control::control_block().rank.output_copies[stream].path;
-        let file = u32::try_from(syscall::open(&path.each_ref().map(|byte| byte.load(Relaxed)), syscall::O_RDWR)).ok()?;
+        let file =
+            u32::try_from(syscall::open(&path.each_ref().map(|byte| byte.load(Relaxed)), syscall::O_RDWR)).ok()?;
         let address = syscall::mmap(OUTPUT_BYTES_MAX as usize, syscall::MAP_SHARED, file.cast_signed(), 0);
         syscall::close(file);
         // If two threads get here, either mapping serves.

@@ -12,6 +12,7 @@ use crate::strategies::delayed_access::DelayedAccess;
 use crate::strategies::delayed_stores::DelayedStores;
 use crate::strategies::driven::Driven;
 use crate::strategies::few_objects::FewObjects;
+use crate::strategies::fixed_order::FixedOrder;
 use crate::strategies::hold_back::HoldBack;
 use crate::strategies::pct::Pct;
 use crate::strategies::race_order::RaceOrder;
@@ -70,6 +71,8 @@ pub enum Kind {
     RaceOrder,
     /// Like [`Self::Uniform`], and a thread that has woken another one often sleeps.
     WokenFirst,
+    /// Random priorities, which only the caller lowers.
+    FixedOrder,
 }
 
 /// Everything that determines a policy.
@@ -108,6 +111,7 @@ enum AnyStrategy {
     DelayedStores(DelayedStores),
     RaceOrder(RaceOrder),
     WokenFirst(WokenFirst),
+    FixedOrder(FixedOrder),
 }
 
 impl AnyStrategy {
@@ -131,6 +135,7 @@ impl AnyStrategy {
             }
             Kind::DelayedStores => Self::DelayedStores(DelayedStores::new(random)),
             Kind::RaceOrder => Self::RaceOrder(RaceOrder::new(random)),
+            Kind::FixedOrder => Self::FixedOrder(FixedOrder { offers: random.one_in(2) }),
             Kind::Scripted => Self::Scripted(Scripted),
             Kind::FewObjects => Self::FewObjects(FewObjects::new(random)),
             Kind::RacingAccesses => {
@@ -150,6 +155,7 @@ impl AnyStrategy {
             Self::WokenFirst(strategy) => strategy,
             Self::HoldBack(strategy) => strategy,
             Self::DelayedAccess(strategy) => strategy,
+            Self::FixedOrder(strategy) => strategy,
             Self::Scripted(strategy) => strategy,
             Self::DelayedStores(strategy) => strategy,
             Self::RaceOrder(strategy) => strategy,

@@ -4,6 +4,7 @@ pub(crate) mod delayed_access;
 pub(crate) mod delayed_stores;
 pub(crate) mod driven;
 pub(crate) mod few_objects;
+pub(crate) mod fixed_order;
 pub(crate) mod hold_back;
 pub(crate) mod pct;
 pub(crate) mod race_order;

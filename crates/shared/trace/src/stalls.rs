@@ -108,10 +108,13 @@ pub enum Kind {
     StreamRead,
     /// It reads the entries of a folder.
     FolderRead,
+    /// It is before an instruction that the launcher has listed. All threads of the process share that place, whose hash
+    /// is that of the process XOR the address. A stall of length 0 there lasts while any other thread can run.
+    Listed,
 }
 
 impl Kind {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Start,
         Self::Point,
         Self::AfterWake,
@@ -124,6 +127,7 @@ impl Kind {
         Self::Input,
         Self::StreamRead,
         Self::FolderRead,
+        Self::Listed,
     ];
 
     /// Whether the thread starts to act on another one's work here, or gives work to another one.

@@ -24,8 +24,14 @@ pub(super) struct Attempt {
     pub(super) has_passed: bool,
 }
 
-/// Prints the report on the trace in `folder`, and returns it as JSON.
-pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, limit: Limit, quiet: bool) -> Value {
+/// Prints the report on the trace in `folder`, and returns it as JSON, with the steps that it has shown.
+pub(super) fn show(
+    attempt: &Attempt,
+    failure: Failure,
+    folder: &Path,
+    limit: Limit,
+    quiet: bool,
+) -> (Value, Option<Comparison>) {
     let &Attempt { ref shrunk, runs, has_passed } = attempt;
     let (verdict, sentence) = match shrunk {
         Shrunk::Pair(pair) if pair.needs_buffering => {
@@ -68,8 +74,9 @@ pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, limit: Li
     message::say(format_args!("{sentence} ({})", output::counted(runs, "more run")));
     let inputs = if let Shrunk::DoesNotRepeat(inputs) = shrunk { &inputs[..] } else { &[] };
     let mut report = json!({ "verdict": verdict, "runs": runs, "inputs": inputs, "schedule": null, "cause": null });
+    let mut comparison = None;
     if let Shrunk::Pair(pair) = shrunk {
-        report["schedule"] = show_schedules(pair, folder, limit);
+        (report["schedule"], comparison) = show_schedules(pair, folder, limit);
         report["reorderings"] = super::fences::show(pair, folder, limit);
     }
     if let Shrunk::Decided(decided) = shrunk {
@@ -81,7 +88,7 @@ pub(super) fn show(attempt: &Attempt, failure: Failure, folder: &Path, limit: Li
     if shrunk.runs().is_some() {
         message::say(format_args!("the passing run: {}", output::command([folder.join(PASSING).as_os_str()])));
     }
-    report
+    (report, comparison)
 }
 
 /// Prints where the bad value came from, and returns that as JSON.
@@ -111,7 +118,7 @@ fn headline(pair: &Pair) -> String {
     }
 }
 
-fn show_schedules(pair: &Pair, folder: &Path, limit: Limit) -> Value {
+fn show_schedules(pair: &Pair, folder: &Path, limit: Limit) -> (Value, Option<Comparison>) {
     let passing = folder.join(PASSING);
     let compared =
         || -> Result<Comparison> { Ok(compare(pair, [folder, &passing], &embedded::runtime()?, limit.for_replays())?) };
@@ -123,8 +130,9 @@ fn show_schedules(pair: &Pair, folder: &Path, limit: Limit) -> Value {
     if let Some(comparison) = comparison.as_ref().filter(|it| !it.failing.is_empty() && pair.overruled_by.is_none()) {
         comparison.side_by_side(columns - "relive: ".len()).iter().for_each(message::say);
     }
-    json!({
+    let schedule = json!({
         "preemptions": pair.preemptions(), "preemptions_before": pair.preemptions_before, "minimal": pair.is_minimal,
         "passing_trace": passing.to_string_lossy(), "steps": comparison,
-    })
+    });
+    (schedule, comparison)
 }

@@ -3,14 +3,15 @@
 use super::HuntArgs;
 use super::explanation::{self, Attempt};
 use super::limit::Limit;
-use super::{decided, matches, with_spinner};
+use super::{again, decided, matches, with_spinner};
 use crate::describe::why_it_ends;
 use crate::detector::{self, RacesFormat};
 use crate::timeline::blocked;
 use crate::{embedded, message, output};
 use anyhow::{Context, Result};
 use relive_checkpoints::arguments::arguments_of;
-use relive_hunt::{Doubt, Failure, Found, Shrunk};
+use relive_hunt::again::Explained;
+use relive_hunt::{Doubt, Failure, Found, HuntOptions, Shrunk, Summary};
 use relive_processes::launch::supervise::Outcome;
 use relive_session::mpi::JobTrace;
 use relive_session::replay::{Allow, Replayer};
@@ -141,14 +142,29 @@ fn show_races(folder: &Path, options: &HuntArgs) -> Result<Value> {
     Ok(serde_json::from_str(&report.json())?)
 }
 
-/// Returns the failure's description for `--json`.
-pub(super) fn keep_and_report(
-    found: &Found,
-    why: Option<&Why>,
-    named: Option<&Path>,
-    limit: Limit,
-    options: &HuntArgs,
-) -> Result<Value> {
+/// A hunt that has found a failure.
+#[derive(Clone, Copy)]
+pub(super) struct Catch<'a> {
+    pub(super) settings: &'a HuntOptions<'a>,
+    pub(super) summary: &'a Summary,
+    pub(super) found: &'a Found,
+}
+
+fn show_why(why: &Why, catch: Catch<'_>, trace: &Path, limit: Limit, options: &HuntArgs) -> Value {
+    let Catch { settings, summary, found } = catch;
+    let attempt = match why {
+        Why::Schedule(attempt) => attempt,
+        Why::Matches(attempt) => return attempt.show(found.failure, trace, limit, options.quiet),
+    };
+    let (mut report, comparison) = explanation::show(attempt, found.failure, trace, limit, options.quiet);
+    let shrunk = &attempt.shrunk;
+    let explained = Explained { options: settings, summary, found, shrunk, comparison: comparison.as_ref(), trace };
+    report["recipe"] = shrunk.runs().and_then(|_| again::save(explained, limit, options)).into();
+    report
+}
+
+/// Keeps the two traces of an explanation, or else that of `found`, and shows the failing run's output.
+fn keep_all(found: &Found, why: Option<&Why>, named: Option<&Path>, options: &HuntArgs) -> Result<PathBuf> {
     let (folder, output) = if let Some(Why::Schedule(attempt)) = why
         && let Some(([failing, passing], output)) = attempt.shrunk.runs()
     {
@@ -159,6 +175,19 @@ pub(super) fn keep_and_report(
         (keep(&found.trace, named, options)?, found.output.clone())
     };
     show_output(&output, options)?;
+    Ok(folder)
+}
+
+/// Returns the failure's description for `--json`.
+pub(super) fn keep_and_report(
+    catch: Catch<'_>,
+    why: Option<&Why>,
+    named: Option<&Path>,
+    limit: Limit,
+    options: &HuntArgs,
+) -> Result<Value> {
+    let found = catch.found;
+    let folder = keep_all(found, why, named, options)?;
     let is_hang = matches!(found.failure, Failure::Deadlock | Failure::Timeout);
     let replay = || limit.within(|| blocked::report(&folder, Allow::default()));
     let replayed = is_hang.then(|| with_spinner("replaying the run that hung", options.quiet, replay));
@@ -171,6 +200,7 @@ pub(super) fn keep_and_report(
         found.chaos.clock_divisor.map(|divisor| format!(", clocks {divisor} times slower")).unwrap_or_default();
     message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy}{poisoned}{slowed})"));
     let changes = decided::mention(&found.made, why.is_some());
+    catch.settings.again.inspect(|it| again::report_failure(it.recipe, found.failure, catch.summary));
     let is_decided = matches!(why, Some(Why::Schedule(Attempt { shrunk: Shrunk::Decided(_), .. })));
     let own_cost = match found.doubt {
         Some(doubt) if kind != "deadlock" && !is_decided => show_doubt(doubt, found.failure),
@@ -181,10 +211,7 @@ pub(super) fn keep_and_report(
     }
     let (number, process) = name_process(&folder, locks, limit).unwrap_or_default();
     let rank = name_rank(&folder);
-    let why = why.map(|why| match why {
-        Why::Schedule(attempt) => explanation::show(attempt, found.failure, &folder, limit, options.quiet),
-        Why::Matches(attempt) => attempt.show(found.failure, &folder, limit, options.quiet),
-    });
+    let why = why.map(|why| show_why(why, catch, &folder, limit, options));
     match &replayed {
         Some(Ok(report)) if why.is_none() => report.blocked_text().lines().for_each(message::say),
         Some(Err(error)) => message::say(format_args!(

@@ -6,6 +6,7 @@ use humantime::format_duration;
 use relive_hunt::Summary;
 use relive_hunt::report::length;
 use std::ffi::{OsStr, OsString};
+use std::path::Path;
 
 /// Fewer runs miss a failure of one run in a hundred with a probability of over 5 %.
 const FEW_RUNS: u64 = 299;
@@ -16,7 +17,7 @@ pub(super) fn report_no_failure(summary: &Summary, seconds: f64, options: &HuntA
         message::say(format_args!("undecided: possible races in {} of {runs} ({seconds:.1} s)", summary.undecided));
         summary.to_decide.iter().for_each(|line| message::say(relive_timeline::printable(line.clone())));
     } else if summary.passed == 0 {
-        message::say(format_args!("no run has passed ({seconds:.1} s); for more runs: {}", longer_hunt(options)));
+        message::say(format_args!("no run has passed ({seconds:.1} s); for more runs: {}", next_hunt(options, None)));
     } else {
         message::say(format_args!("no failure in {runs} ({seconds:.1} s)"));
         if summary.passed < FEW_RUNS {
@@ -72,13 +73,17 @@ fn advise_more_runs(summary: &Summary, seconds: f64, options: &HuntArgs) {
     ));
     let runs = f64::from(summary.passed as u32);
     let minutes = (seconds / runs * f64::from(DEFAULT_RUNS as u32) / 60.0).ceil();
-    message::say(format_args!("for {DEFAULT_RUNS} runs, in about {minutes} min: {}", longer_hunt(options)));
+    message::say(format_args!("for {DEFAULT_RUNS} runs, in about {minutes} min: {}", next_hunt(options, None)));
 }
 
-/// The same command, with the default number of runs and new seeds.
-fn longer_hunt(options: &HuntArgs) -> String {
+/// The same command, with the default number of runs and new seeds. It is aimed by the trace `again`, if there is one.
+pub(super) fn next_hunt(options: &HuntArgs, again: Option<&Path>) -> String {
     let mut words: Vec<OsString> = vec!["relive".into(), "hunt".into()];
-    let flags = [("--why", options.why), ("--races", options.races), ("--allow-no-tests", options.allow_no_tests)];
+    let flags = [
+        ("--why", options.why && again.is_none()),
+        ("--races", options.races),
+        ("--allow-no-tests", options.allow_no_tests),
+    ];
     words.extend(flags.into_iter().filter(|&(_, is_set)| is_set).map(|(flag, _)| flag.into()));
     let mut add = |option: &str, value: &OsStr| words.extend([option.into(), value.to_owned()]);
     if humantime::parse_duration(super::DEFAULT_TIMEOUT) != Ok(options.timeout) {
@@ -93,7 +98,10 @@ fn longer_hunt(options: &HuntArgs) -> String {
     }
     options.check.iter().for_each(|check| add("--check", check));
     options.suppressions.iter().for_each(|file| add("--suppressions", file.as_ref()));
-    options.output.iter().for_each(|folder| add("--output", folder.as_ref()));
+    match again {
+        Some(trace) => add("--again", trace.as_ref()),
+        None => options.output.iter().for_each(|folder| add("--output", folder.as_ref())),
+    }
     words.extend(options.record_options());
     words.push("--".into());
     output::command(words.iter().chain(&options.program).map(AsRef::as_ref))

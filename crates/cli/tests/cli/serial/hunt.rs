@@ -1,5 +1,6 @@
 //! `relive hunt` and `relive record --chaos`.
 
+mod again;
 mod cost;
 mod fences;
 mod litmus;

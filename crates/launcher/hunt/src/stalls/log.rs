@@ -89,7 +89,7 @@ pub(crate) fn periodic_threads(visits: &[Visit]) -> HashSet<u32> {
 }
 
 /// Draws a key by which things with these weights can be sorted into a random order.
-fn rank(random: &mut Rng, weight: f64) -> u64 {
+pub(crate) fn rank(random: &mut Rng, weight: f64) -> u64 {
     // The least of several exponential variables is each one with a probability that follows its rate.
     ((1.0 - random.f64()).ln().abs() / weight).to_bits()
 }

@@ -87,6 +87,10 @@ pub enum Steering {
     Variation,
     /// Another seed.
     OtherSeed(u64),
+    /// This seed gives the threads their priorities, and [`Plan::stalls`] holds some at [`Plan::accesses`].
+    Holds(u64),
+    /// The strategy of delayed stores, with this seed.
+    DelayedStores(u64),
     /// The script.
     Script,
     /// [`Plan::accesses`] are pairs, and the second of each waits for the first.
@@ -121,7 +125,10 @@ pub fn random_seed() -> u64 {
 
 impl Chaos {
     fn schedule_seed(&self) -> u64 {
-        if let Steering::OtherSeed(seed) = self.plan.steering { seed } else { self.seed }
+        match self.plan.steering {
+            Steering::OtherSeed(seed) | Steering::Holds(seed) | Steering::DelayedStores(seed) => seed,
+            _ => self.seed,
+        }
     }
 
     fn strategy(&self) -> Strategy {
@@ -132,6 +139,8 @@ impl Chaos {
             Steering::Plain => ("plain", strategy::PLAIN, 0),
             Steering::Stalls => ("stalls", strategy::PLAIN, 0),
             Steering::Variation => ("variation", strategy::PLAIN, 0),
+            Steering::Holds(_) => ("holds", strategy::FIXED_ORDER, 0),
+            Steering::DelayedStores(seed) => ("delayed stores", strategy::DELAYED_STORES, (seed % 2) as u32),
             Steering::Script => ("script", strategy::SCRIPT, 0),
             Steering::Delay { passing, .. } => ("delayed access", strategy::DELAYED_ACCESS, passing),
             Steering::RaceOrder => ("order of races", strategy::RACE_ORDER, 0),

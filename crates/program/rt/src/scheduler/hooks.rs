@@ -88,7 +88,7 @@ impl Scheduler for Hooks {
     fn is_breakpoint(&self, address: u64) -> bool {
         // The launcher may name the call of a lock, which is no access.
         let names_calls = policy::has_strategy(strategy::DELAYED_ACCESS) || policy::has_strategy(strategy::RACE_ORDER);
-        let is_delayed = names_calls && policy::is_named(address);
+        let is_delayed = names_calls && policy::is_named(address) || super::stalls::is_listed(address);
         debugger::is_breakpoint(address)
             || (is_delayed || holds::is_site(address) || inspection::is_breakpoint(address))
                 && code::is_counted(address as usize)

@@ -63,9 +63,11 @@ pub(super) fn is_named(address: u64) -> bool {
 
 /// Whether [`is_named`] holds for any address in `range`.
 pub(super) fn names_any(range: &Range<u64>) -> bool {
-    if has_strategy(strategy::ACCESSES) && code::reads_unlocked_state(range) {
-        return true;
-    }
+    has_strategy(strategy::ACCESSES) && code::reads_unlocked_state(range) || lists_any(range)
+}
+
+/// Whether the launcher has named any instruction in `range`.
+pub(super) fn lists_any(range: &Range<u64>) -> bool {
     chaos().accesses.iter().map(|access| access.load(Relaxed)).take_while(|&it| it != 0).any(|it| range.contains(&it))
 }
 
@@ -86,6 +88,7 @@ fn kind() -> Kind {
         strategy::RACE_ORDER => Kind::RaceOrder,
         strategy::SCRIPT => Kind::Scripted,
         strategy::FEW_OBJECTS => Kind::FewObjects,
+        strategy::FIXED_ORDER => Kind::FixedOrder,
         _ => Kind::RoundRobin,
     }
 }

@@ -18,6 +18,7 @@ use core::ptr::null_mut;
 use core::sync::atomic::Ordering::{Relaxed, Release};
 use core::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64};
 use relive_dbi::{Context, Gpr};
+use relive_strategy::Decision;
 use relive_sys::linux::clock::{self, Deadline};
 use relive_sys::linux::syscall;
 use relive_trace::schedule::Entry;
@@ -112,6 +113,11 @@ pub(crate) fn is_on() -> bool {
     file().is_some() && control::mode() == Mode::Record
 }
 
+/// Whether an arrival at this instruction is a visit of the kind [`Kind::Listed`].
+pub(super) fn is_listed(address: u64) -> bool {
+    is_on() && policy::is_adversarial() && policy::lists_any(&(address..address + 1))
+}
+
 fn now(clock: usize) -> u64 {
     slow_clocks::shown(clock, clock::now(clock))
 }
@@ -136,7 +142,7 @@ fn is_logged(visit: &Visit) -> bool {
     let first = match visit.kind {
         Kind::Input => return visit.number < VISITS_MAX as u64 / 2,
         Kind::Point => 8,
-        Kind::AfterWake | Kind::Woken | Kind::WallClock | Kind::OtherClock => 128,
+        Kind::AfterWake | Kind::Woken | Kind::WallClock | Kind::OtherClock | Kind::Listed => 128,
         _ => 1024,
     };
     is_sampled(visit.number, first)
@@ -163,7 +169,10 @@ impl Arrival {
         // Go gives the same work to another thread in each run.
         let has_own_places = thread.serial.is_on() && !is_syscall_level();
         let key = if has_own_places { state.script.key.get() } else { script::process_key() };
-        visit.place = script::mix(script::mix(key, visit.kind as u64), code);
+        visit.place = match visit.kind {
+            Kind::Listed => script::process_key() ^ visit.location.ip,
+            kind => script::mix(script::mix(key, kind as u64), code),
+        };
         let counts = &file.counts[usize::from(visit.kind == Kind::Point)];
         visit.number = counts[visit.place as usize % PLACES].fetch_add(1, Relaxed).into();
         let planned = state.stalls.planned(file, &visit);
@@ -195,6 +204,7 @@ impl Arrival {
 /// A stall that has begun. It is logged already, because the process may not outlive it.
 struct Stall {
     end: Deadline,
+    only_yields: bool,
     is_scheduled: bool,
 }
 
@@ -216,7 +226,8 @@ impl Stall {
         arrival.write();
         let real_ns = slow_clocks::real_length(length_ns);
         policy::chaos().stalled_until_ns.fetch_max(clock::monotonic_ns().saturating_add(real_ns), Relaxed);
-        Some(Self { end: Deadline::after(real_ns), is_scheduled: thread.serial.is_on() })
+        let only_yields = length_ns == 0 && visit.kind == Kind::Listed;
+        Some(Self { end: Deadline::after(real_ns), only_yields, is_scheduled: thread.serial.is_on() })
     }
 
     /// Whether the translator keeps a signal back on which the kernel would act at once.
@@ -243,6 +254,9 @@ impl Stall {
 
     /// Sleeps between two runs of the thread.
     fn let_others_run(&self, thread: &Thread, entry: Entry) {
+        if self.only_yields {
+            return recording::switch(thread, Decision::Yield, entry);
+        }
         recording::suspend(thread, entry, InKernel, |_| {});
         self.sleep();
         recording::continue_or_resume(thread, None);

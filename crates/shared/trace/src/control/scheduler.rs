@@ -176,6 +176,8 @@ pub mod strategy {
     pub const PLAIN: u32 = 12;
     /// Like [`UNIFORM`], and a thread that has woken another one often sleeps.
     pub const WOKEN_FIRST: u32 = 13;
+    /// Random priorities, lowered only at [listed instructions](crate::stalls::Kind::Listed).
+    pub const FIXED_ORDER: u32 = 14;
 }
 
 /// Bits of [`Chaos::options`].

@@ -5,7 +5,7 @@ use super::{
     start_slice,
 };
 use crate::scheduler::delaying::{self, Next};
-use crate::scheduler::sampling;
+use crate::scheduler::{sampling, stalls};
 use crate::state::thread::Thread;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_dbi::{Cause, Context, Pace};
@@ -77,6 +77,10 @@ fn decide_at_synchronisation(thread: &Thread, context: &Context) -> Decision {
 
 pub(super) fn decide_at_point(thread: &Thread, context: &Context) -> Decision {
     let state = &thread.serial.recording;
+    if stalls::is_listed(context.ip) {
+        state.stalls.due.set(Some(Kind::Listed));
+        return Decision::Continue;
+    }
     if !policy::is_adversarial() || !policy::is_named(context.ip) {
         return if code::is_atomic(context.ip) {
             decide_at_synchronisation(thread, context)

@@ -1,0 +1,29 @@
+// Two clerks sell the last ticket. The tests of `hunt --again` put each attempt at a fix in place of the marked lines.
+#include <pthread.h>
+#include <sched.h>
+#include <stdatomic.h>
+#include <unistd.h>
+
+pthread_mutex_t stock = PTHREAD_MUTEX_INITIALIZER, till = PTHREAD_MUTEX_INITIALIZER;
+static atomic_int left = 1, sold;
+
+static void *sell(void *clerk)
+{
+    if (left > 0) { // <bug>
+        left--;     // <bug>
+        sold++;     // <bug>
+    }               // <bug>
+    return clerk;
+}
+
+int main(int argc, char **argv)
+{
+    if (argc > 1)
+        return 0;
+    pthread_t clerks[2];
+    for (int index = 0; index < 2; index++)
+        pthread_create(&clerks[index], NULL, sell, index ? argv : NULL);
+    for (int index = 0; index < 2; index++)
+        pthread_join(clerks[index], NULL);
+    return sold != 1;
+}
