@@ -1,15 +1,18 @@
 name: relive hunt
-description: Runs a test under adversarial schedules, and uploads the packed trace of a failure with its report.
+description: Runs a test under adversarial schedules, or records a suite once, and uploads the packed trace of a failure with its report.
 
 inputs:
   command:
     description: The test, as one or more lines for `bash -e -o pipefail`. Put no untrusted text here.
     required: true
+  mode:
+    description: "`hunt`, or `keep-failed` to run the command once and record each test that it starts through `$RELIVE_WRAPPER`."
+    default: hunt
   time:
     description: How long each job hunts.
     default: 10m
   options:
-    description: Further options of `relive hunt`, such as `--races --jobs 2`. A shell expands them.
+    description: Further options of `relive hunt`, such as `--races --jobs 2`, or of `relive record`. A shell expands them.
     default: ""
   seed:
     description: The first seed of the first job.
@@ -35,10 +38,15 @@ runs:
       run: bash "$GITHUB_ACTION_PATH/install.sh"
     - id: hunt
       shell: bash
-      run: bash "$GITHUB_ACTION_PATH/hunt.sh"
+      run: |
+        case $RELIVE_HUNT_MODE in
+        hunt | keep-failed) env -u RELIVE_HUNT_MODE bash "$GITHUB_ACTION_PATH/$RELIVE_HUNT_MODE.sh" ;;
+        *) echo "relive: the input mode must be hunt or keep-failed" >&2; exit 125 ;;
+        esac
       # A step's variables override those of the job, so these have names that no test uses.
       env:
         RELIVE_HUNT_COMMAND: ${{ inputs.command }}
+        RELIVE_HUNT_MODE: ${{ inputs.mode }}
         RELIVE_HUNT_TIME: ${{ inputs.time }}
         RELIVE_HUNT_OPTIONS: ${{ inputs.options }}
         RELIVE_HUNT_SEED: ${{ inputs.seed }}
@@ -46,14 +54,15 @@ runs:
         RELIVE_HUNT_CPU: ${{ inputs.cpu }}
         RELIVE_HUNT_REDACT: ${{ inputs.redact }}
     - id: upload
-      if: failure() && steps.hunt.outputs.folder != ''
+      # A runner that tries a failed test again may pass.
+      if: (failure() || steps.hunt.outputs.kept != '') && steps.hunt.outputs.folder != ''
       uses: actions/upload-artifact@v4
       # The upload fails if another job has used the name.
       continue-on-error: true
       with:
         name: ${{ inputs.name }}-${{ inputs.shard }}
         path: ${{ steps.hunt.outputs.folder }}
-    - if: failure() && steps.upload.outcome == 'failure'
+    - if: (success() || failure()) && steps.upload.outcome == 'failure'
       uses: actions/upload-artifact@v4
       with:
         name: ${{ steps.hunt.outputs.name }}-${{ inputs.shard }}

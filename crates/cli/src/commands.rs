@@ -103,6 +103,10 @@ pub(crate) enum Command {
 impl Command {
     /// Whether the command may start a program under the runtime.
     pub(crate) fn starts_program(&self) -> bool {
+        // The test then runs as a part of the outer recording.
+        if matches!(self, Self::Record(options) if options.keep_failed) {
+            return false;
+        }
         matches!(
             self,
             Self::Record(_)

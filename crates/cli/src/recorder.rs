@@ -114,6 +114,7 @@ pub(crate) fn record_into(
             wait: options.wait,
             memory: memory.unwrap_or(&empty),
             is_for_hunt: options.chaos.is_for_hunt,
+            keeps_only_failure: options.keep_failed,
         };
         let reached = &mut |limit| report_limit(limit, options);
         let recorded = match member {

@@ -2,6 +2,7 @@
 
 mod hunted;
 mod job;
+mod keep_failed;
 mod library;
 
 use crate::detector::{self, RacesFormat, Settings};
@@ -26,6 +27,9 @@ pub(super) fn run(options: &RecordArgs) -> Result<u8> {
     }
     if options.chaos.is_for_hunt {
         return hunted::run(options);
+    }
+    if options.keep_failed {
+        return keep_failed::run(options);
     }
     if options.level == Level::Library && !options.chaos.is_on {
         return library::run(options);

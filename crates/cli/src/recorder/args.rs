@@ -23,6 +23,12 @@ pub(crate) struct RecordArgs {
         help = "Folder to create for the trace [default: PROGRAM-N in $RELIVE_TRACE_DIR or the user's data folder]"
     )]
     pub(crate) output: Option<PathBuf>,
+    /// Wrap a test: keep its trace only if it fails or is killed, and name the trace after it
+    ///
+    /// relive prints nothing for a test that passes, and ends with the test's status or signal. A test that can't be
+    /// recorded runs all the same.
+    #[arg(long, conflicts_with_all = ["part", "learn", "then", "keep_last", "wait"])]
+    pub(crate) keep_failed: bool,
     /// Record only the order of synchronisation, not the inputs: a replay uses real files and sockets
     ///
     /// The trace is smaller and contains no data that the program read. It can't be packed or checked for races.
@@ -151,6 +157,7 @@ impl RecordArgs {
     pub(crate) fn for_live_races(program: Vec<OsString>, quiet: bool) -> Self {
         Self {
             output: None,
+            keep_failed: false,
             order_only: false,
             environment: true,
             messages: false,

@@ -80,6 +80,20 @@ impl Launch<'_> {
     /// # Errors
     /// Any error from `fork` or `execve`.
     pub fn start(&self) -> io::Result<Started> {
+        self.spawn(self.prepared()?)
+    }
+
+    /// Like [`Self::start`], but the program is killed if the calling thread is.
+    ///
+    /// # Errors
+    /// Any error from `fork` or `execve`.
+    pub fn start_tied(&self) -> io::Result<Started> {
+        let mut command = self.prepared()?;
+        crate::wrapper::tie(&mut command);
+        self.spawn(command)
+    }
+
+    fn prepared(&self) -> io::Result<Command> {
         let mut command = if let Some(start) = &self.start {
             start.command(self.path, self.command)
         } else {
@@ -110,6 +124,10 @@ impl Launch<'_> {
         if self.silent {
             command.stderr(Stdio::null());
         }
+        Ok(command)
+    }
+
+    fn spawn(&self, mut command: Command) -> io::Result<Started> {
         if let Some(start) = &self.start {
             let _limit = StackLimit::enter(start.stack);
             return Ok(Started { child: command.spawn()?, fixed_layout: true });

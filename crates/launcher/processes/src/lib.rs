@@ -21,3 +21,4 @@ pub mod syscalls;
 
 /// The variable that makes the CLI print what the launcher logs. Never log the program's arguments, environment or data.
 pub const ENV_LOG: &str = "RELIVE_LOG";
+pub mod wrapper;

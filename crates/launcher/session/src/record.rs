@@ -8,6 +8,7 @@ mod closing;
 mod error;
 pub mod flight;
 mod hangs;
+mod launching;
 mod memory;
 mod probe;
 pub(crate) mod schedule_log;
@@ -33,9 +34,9 @@ use relive_control_block::limits::{self, Limit, Limits};
 use relive_control_block::{Service, scan_cache};
 use relive_processes::cpu_features::{self, CpuLevel};
 use relive_processes::launch::signals::BlockedSignals;
-use relive_processes::launch::starter::{self, Start};
+use relive_processes::launch::starter;
 use relive_processes::launch::supervise::{Outcome, SupervisedChild};
-use relive_processes::launch::{self, Launch, Runtime};
+use relive_processes::launch::{self, Runtime};
 use relive_processes::program::Program;
 use relive_processes::redact::{self, Pattern};
 use relive_processes::{binary_id, cpuid};
@@ -100,6 +101,15 @@ pub struct RecordOptions<'a> {
     /// The trace is one run of a hunt, and lies in the hunt's private folder. It is read only once it is completed, so it
     /// needs no manifest until then.
     pub is_for_hunt: bool,
+    /// The launcher stands in for a test. If that [passes](has_passed), the trace is not completed, and the caller removes it.
+    pub keeps_only_failure: bool,
+}
+
+impl RecordOptions<'_> {
+    fn file_store(&self) -> FileStore {
+        let store = FileStore::of(self.folder, self.runtime.cache());
+        if self.keeps_only_failure { store.sparing_recent() } else { store }
+    }
 }
 
 /// A finished recording.
@@ -162,6 +172,11 @@ pub fn record_rank(
     record_as(options, Some(member), reached)
 }
 
+/// Whether a test has passed. One that exits with 0 when its runner ends it has not.
+pub fn has_passed(outcome: Outcome) -> bool {
+    outcome == Outcome::Exited(0) && !launch::signals::is_asked_to_end()
+}
+
 /// Creates the manifest, the control block, and the first data file in the folder `data`.
 fn begin(
     options: &RecordOptions<'_>,
@@ -208,7 +223,7 @@ fn begin(
     shared.set_ordered_accesses(accesses).map_err(RecordError::Session)?;
     shared.redact(options.redacted).map_err(RecordError::Session)?;
     if environment {
-        shared.save_files_in(&FileStore::of(folder, options.runtime.cache())).map_err(RecordError::Session)?;
+        shared.save_files_in(&options.file_store()).map_err(RecordError::Session)?;
     }
     shared.control().scheduler.chaos.seed.store(random_seed(), Relaxed);
     options.chaos.inspect(|chaos| chaos.install(shared.control(), manifest.mpi.is_some()));
@@ -245,19 +260,12 @@ fn record_as(
     let timer = flight::Timer::start(&shared, options).map_err(RecordError::Session)?;
     // A failure affects only processes that switch to another user.
     let fd_server = FdServer::start(&shared, Series::Recorded, data, runtime).ok();
-    let control = shared.path();
-    let chosen = manifest.start.as_ref().map(|chosen| Start::recorded(&runtime.starter, chosen));
-    let started = match launch(options, variables.as_deref(), &control, &blocked, chosen) {
-        // If the stage-0 loader cannot be executed, fall back to the kernel's address layout.
-        Err(_) if manifest.start.take().is_some() => launch(options, variables.as_deref(), &control, &blocked, None),
-        started => started,
-    };
-    let started = started.map_err(|cause| RecordError::Start { path: program.path.clone(), cause })?;
-    let watched = SupervisedChild::new(started.child).map_err(RecordError::Session)?;
+    let started = launching::start(options, variables.as_deref(), &shared.path(), &blocked, &mut manifest)?;
+    let watched = SupervisedChild::new(started.child).map_err(RecordError::Wait)?;
     let mut session = Session::new(&shared, &service, options, data, &manifest);
     let mut wait = || session.wait(&watched, &blocked, reached);
     let outcome = if member.is_some() || memory.knows_libraries() { wait() } else { listing_libraries(options, wait) };
-    let outcome = outcome.map_err(RecordError::Session)?;
+    let outcome = outcome.map_err(RecordError::Wait)?;
     session.job.map_or(Ok(()), Err)?;
     let mut cut = session.cut;
     let ending = session.hang_watch.map(hangs::HangWatch::finish).unwrap_or_default();
@@ -273,6 +281,10 @@ fn record_as(
     startup::check_level(program, manifest.level)?;
     startup::check_started(&shared, data, (program, runtime), outcome)?;
     scan_cache.save(&shared);
+    if options.keeps_only_failure && blocked.poll_termination().is_none() && has_passed(outcome) {
+        options.file_store().take_in_new(folder);
+        return Ok(summary(&shared, folder, outcome, Ok(Vec::new())));
+    }
     manifest.libraries.extend(memory.libraries());
     if let Some(rank) = &mut manifest.mpi {
         rank.terminated = blocked.poll_termination().is_some();
@@ -292,7 +304,7 @@ fn file_copies(options: &RecordOptions<'_>) -> Vec<String> {
     if !options.memory.takes_turn_to_file() {
         return Vec::new();
     }
-    let damaged = FileStore::of(options.folder, options.runtime.cache()).take_in(options.folder);
+    let damaged = options.file_store().take_in(options.folder);
     damaged.iter().map(ToString::to_string).collect()
 }
 
@@ -306,7 +318,7 @@ fn serve(
 ) -> io::Result<Service> {
     let service = Service::start(Arc::clone(shared), data.to_owned(), Series::Recorded, declared)?;
     service.choose_levels(options.runtime);
-    if !is_rank && options.chooses_level {
+    if !is_rank && options.chooses_level && !options.keeps_only_failure {
         service.hold_back(NestedJob::is_started_by);
     }
     // Most runs of a hunt are short, and are deleted. So are the segments of a ring.
@@ -317,9 +329,15 @@ fn serve(
 }
 
 /// Describes the libraries on another thread during `wait`, before the program can end and be rebuilt.
-fn listing_libraries<T>(options: &RecordOptions<'_>, wait: impl FnOnce() -> T) -> T {
+fn listing_libraries(options: &RecordOptions<'_>, wait: impl FnOnce() -> io::Result<Outcome>) -> io::Result<Outcome> {
     let program = options.program;
-    let store = FileStore::of(options.folder, options.runtime.cache());
+    let store = options.file_store();
+    // Most tests pass, and a runner rebuilds nothing while it waits for one.
+    if options.keeps_only_failure {
+        let outcome = wait()?;
+        options.memory.set_libraries((!has_passed(outcome)).then(|| Libraries::of(program, &store)));
+        return Ok(outcome);
+    }
     thread::scope(|scope| {
         let libraries = scope.spawn(|| Libraries::of(program, &store));
         let waited = wait();
@@ -378,38 +396,6 @@ fn flags_of(options: &RecordOptions<'_>) -> u32 {
     membarrier_flag() | environment | level | quiet | options.syscall_level.flags()
 }
 
-fn launch(
-    options: &RecordOptions<'_>,
-    environment: Option<&[(OsString, OsString)]>,
-    control: &Path,
-    blocked: &BlockedSignals,
-    start: Option<Start<'_>>,
-) -> io::Result<launch::Started> {
-    let RecordOptions { program, runtime, .. } = *options;
-    let (path, command, library) = (&program.path, &program.command, &runtime.library);
-    let launch = Launch {
-        path,
-        command,
-        environment,
-        folder: None,
-        library,
-        control,
-        capture: false,
-        silent: false,
-        output: None,
-        start,
-    };
-    let started = blocked.with_original_state(|| launch.start());
-    let loader = if launch.start.is_some() { "starter" } else { "kernel" };
-    match &started {
-        Ok(started) => {
-            log::debug!("the {loader} loads pid {}; fixed layout: {}", started.child.id(), started.fixed_layout);
-        }
-        Err(cause) => log::debug!("the {loader} cannot load the program: {cause}"),
-    }
-    started
-}
-
 /// The flag of the control block that says whether `membarrier` works.
 pub(crate) fn membarrier_flag() -> u32 {
     let both = MembarrierQuery::GLOBAL_EXPEDITED | MembarrierQuery::REGISTER_GLOBAL_EXPEDITED;
@@ -422,7 +408,7 @@ fn begin_manifest(
     variables: Vec<(OsString, OsString)>,
 ) -> Result<Manifest, RecordError> {
     let RecordOptions { program, version, redacted, .. } = *options;
-    let store = FileStore::of(options.folder, options.runtime.cache());
+    let store = options.file_store();
     let own = options.memory.executable(program, &store).map_err(RecordError::Session)?;
     let command = program.command.iter().cloned().map(Text::from).collect();
     let folder = std::env::current_dir().map_err(RecordError::Folder)?;

@@ -36,6 +36,8 @@ const READ_ONLY: u32 = 0o400;
 const LARGE_BYTES: u64 = 4 << 20;
 /// It verifies a larger one if the seal is older than this. Reading it takes as long as a short recording.
 const TRUSTED_FOR: Duration = Duration::from_hours(1);
+/// Under `--keep-failed`, a file stays this long after its last trace, because the next test will need it.
+const SPARED_FOR: Duration = Duration::from_mins(10);
 
 /// The store for the traces on one mount.
 #[derive(Clone, Debug)]
@@ -43,6 +45,7 @@ pub struct FileStore {
     folder: PathBuf,
     /// The folder lies among the user's files, so it goes when it is empty.
     is_beside_traces: bool,
+    spares_recent: bool,
 }
 
 impl FileStore {
@@ -50,10 +53,30 @@ impl FileStore {
     /// lead to another mount.
     pub fn of(trace: &Path, cache: &Path) -> Self {
         if mount_of(trace) == mount_of(cache) {
-            return Self { folder: cache.join("files"), is_beside_traces: false };
+            return Self { folder: cache.join("files"), is_beside_traces: false, spares_recent: false };
         }
         let name = format!(".relive-files-{}", rustix::process::geteuid().as_raw());
-        Self { folder: trace.with_file_name(name), is_beside_traces: true }
+        Self { folder: trace.with_file_name(name), is_beside_traces: true, spares_recent: false }
+    }
+
+    /// The same store, which keeps the files that a trace has had lately.
+    #[must_use]
+    pub fn sparing_recent(self) -> Self {
+        Self { spares_recent: true, ..self }
+    }
+
+    /// Like [`Self::take_in`], for a trace that will be removed. It reads no file if the store has them all.
+    pub fn take_in_new(&self, trace: &Path) {
+        // Filing a copy makes it read-only.
+        if saved_in(trace).values().any(|(copy, _)| !copy.permissions().readonly()) {
+            self.take_in(trace);
+        }
+    }
+
+    fn is_unused(&self, file: &Metadata) -> bool {
+        // Adding or removing a link sets the ctime.
+        let last_use = UNIX_EPOCH + Duration::from_secs(file.ctime().try_into().unwrap_or(0));
+        file.nlink() == 1 && !(self.spares_recent && last_use.elapsed().unwrap_or_default() < SPARED_FOR)
     }
 
     /// Creates the folder if necessary. Returns it unless it cannot be trusted.
@@ -165,7 +188,9 @@ impl FileStore {
         for file in files {
             let name = file.file_name();
             let bytes = name.to_str().and_then(|name| name.rsplit_once('-')?.1.parse::<u64>().ok());
-            if file.metadata().is_ok_and(|found| found.nlink() == 1 || bytes.is_some_and(|bytes| bytes != found.len()))
+            if file
+                .metadata()
+                .is_ok_and(|found| self.is_unused(&found) || bytes.is_some_and(|bytes| bytes != found.len()))
             {
                 has_removed |= fs::remove_file(file.path()).is_ok();
             }

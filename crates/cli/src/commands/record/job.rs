@@ -42,10 +42,11 @@ pub(super) fn run(options: &RecordArgs) -> Result<Option<u8>> {
     }
     let program = Program::find_any(&options.program).map_err(with_exit_code)?;
     if let Some(launcher) = Launcher::of(&program)? {
-        if options.level == Level::Syscall {
-            bail!("record the job: the syscall level does not work for MPI; leave out --level and --keep-last");
-        }
-        return record_with_launcher(launcher, options).map(Some);
+        let create = |name: &OsStr| match &options.output {
+            Some(folder) => create_named(folder),
+            None => Ok(Store::from_environment()?.create(name)?),
+        };
+        return record_with_launcher(launcher, options, create).map(Some);
     }
     if options.order_only && linked(&program.executable, false) == Linked::Shared {
         let member = Member { job: fresh_name(), ..Member::singleton() };
@@ -158,12 +159,17 @@ fn rank_command(options: &RecordArgs, folder: &Path, chaos: Option<&Chaos>) -> R
     Ok(words)
 }
 
-fn record_with_launcher(launcher: Launcher, options: &RecordArgs) -> Result<u8> {
+/// Records the job into the folder that `create` makes for its program.
+pub(super) fn record_with_launcher(
+    launcher: Launcher,
+    options: &RecordArgs,
+    create: impl FnOnce(&OsStr) -> Result<PathBuf>,
+) -> Result<u8> {
+    if options.level == Level::Syscall {
+        bail!("record the job: the syscall level does not work for MPI; leave out --level and --keep-last");
+    }
     check(options)?;
-    let folder = match &options.output {
-        Some(folder) => create_named(folder)?,
-        None => Store::from_environment()?.create(launcher.program())?,
-    };
+    let folder = create(launcher.program())?;
     let chaos = options.chaos.parameters();
     let launcher = launcher.with_timeout(chaos.as_ref().and_then(|chaos| chaos.timeout));
     let command = rank_command(options, &folder, chaos.as_ref())?;

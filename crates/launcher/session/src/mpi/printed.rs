@@ -90,7 +90,13 @@ impl Printed {
     }
 
     /// Describes the first difference from the recording in `folder`, which is in this `format`.
-    pub(crate) fn difference(self, rank: &Rank, folder: &Path, format: u32, extent: Extent) -> io::Result<Option<String>> {
+    pub(crate) fn difference(
+        self,
+        rank: &Rank,
+        folder: &Path,
+        format: u32,
+        extent: Extent,
+    ) -> io::Result<Option<String>> {
         let varying = Varying::of_this_launch(format);
         let count = if extent == Extent::Start { 1 } else { STREAMS.len() };
         for (number, (name, stream)) in STREAMS.into_iter().enumerate().take(count) {

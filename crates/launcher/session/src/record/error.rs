@@ -27,6 +27,9 @@ pub enum RecordError {
     /// The launcher cannot set up its own resources, such as the control block or its threads.
     #[error("prepare the recording{}: {}", file_limit::remedy(.0), .0)]
     Session(io::Error),
+    /// The program has started, but the launcher cannot wait for it.
+    #[error("wait for the program: {0}")]
+    Wait(io::Error),
     /// The processor lacks features of [`super::RecordOptions::cpu`].
     #[error(transparent)]
     BelowLevel(#[from] BelowLevel),

@@ -24,7 +24,7 @@ pub(super) fn variables(options: &RecordOptions<'_>, is_rank: bool) -> Option<Ve
     if is_rank {
         return options.environment.then(|| without_memory_hooks(launch::own_environment()));
     }
-    if options.chaos.is_none() && !go_test::may_be_started_by(options.program) {
+    if options.keeps_only_failure || options.chaos.is_none() && !go_test::may_be_started_by(options.program) {
         return None;
     }
     let (name, value) = go_test::uncached(options.runtime.cache())?;
@@ -42,7 +42,9 @@ pub(super) fn check_machine(options: &RecordOptions<'_>) -> Result<(), Restricte
     }
     restrictions::check_patching().map_err(|cause| Restricted { path: program.path.clone(), cause })?;
     let needs_syscall_level = program.lacks_glibc().is_some() || is_go_program(&program.executable);
-    check_level(program, if needs_syscall_level { Level::Serial } else { options.level })
+    // A test must not fail for a restriction, and cannot run twice.
+    let may_need_serial = options.keeps_only_failure && options.chooses_level;
+    check_level(program, if needs_syscall_level || may_need_serial { Level::Serial } else { options.level })
 }
 
 /// Checks that `level` works on this machine. With `--level auto` it is known only after the run.
