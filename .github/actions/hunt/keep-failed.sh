@@ -40,7 +40,13 @@ for trace in "$work"/traces/*; do
     {
         echo "${trace##*/}"
         timeout --verbose --kill-after 10s 2m relive why --short "$trace" || true
-        relive pack --quiet "$trace" -o "$result.relive" || true
+        if [ -e "$trace/job.json" ]; then
+            for rank in "$trace"/rank-*; do
+                relive pack --quiet --rank "${rank##*-}" "$trace" -o "$result-${rank##*/}.relive" || true
+            done
+        else
+            relive pack --quiet "$trace" -o "$result.relive" || true
+        fi
     } >"$result.txt" 2>&1
     # The report has text of the program, which must not be Markdown.
     {

@@ -27,7 +27,7 @@ pub(crate) struct RecordArgs {
     ///
     /// relive prints nothing for a test that passes, and ends with the test's status or signal. A test that can't be
     /// recorded runs all the same.
-    #[arg(long, conflicts_with_all = ["part", "learn", "then", "keep_last", "wait"])]
+    #[arg(long, conflicts_with_all = ["part", "learn", "then", "keep_last"])]
     pub(crate) keep_failed: bool,
     /// Record only the order of synchronisation, not the inputs: a replay uses real files and sockets
     ///

@@ -43,7 +43,7 @@ fn only_a_failing_run_leaves_a_trace_and_a_line() {
 fn a_test_that_cannot_be_recorded_runs_once() {
     let site = Site::new();
     for setting in
-        ["RELIVE_TRACE_DIR=/dev/null/traces", "ulimit -v 200000;", "OMPI_COMM_WORLD_RANK=0 OMPI_COMM_WORLD_SIZE=2"]
+        ["RELIVE_TRACE_DIR=/dev/null/traces", "prlimit --nofile=5", "OMPI_COMM_WORLD_RANK=0 OMPI_COMM_WORLD_SIZE=2"]
     {
         let output = stdout(&site, &format!("{setting} {KEEP} sh -c 'echo ran; exit 3' 2>&1"), 3);
         let lines: Vec<&str> = output.lines().collect();
@@ -112,7 +112,8 @@ fn ctest_kills_a_test_for_its_time() {
     site.write("CTestTestfile.cmake", &tests);
     assert!(stdout(&site, "gcc -include unistd.h -o hangs hangs.c && ctest -j2", 8).contains("b (Timeout)"));
     assert_eq!(kept(&site), ["hangs-1: unfinished"]);
-    replays_from_a_pack(&site, "hangs-1", 0, "waits\n");
+    assert!(stdout(&site, "relive why --short", 66).contains("system call pause"));
+    replays_from_a_pack(&site, "hangs-1", 125, "waits\nrelive: the recording ends here");
 }
 
 #[test(full)]
@@ -121,7 +122,7 @@ fn the_trace_of_go_test_outlives_its_binary() {
     let site = Site::new();
     site.write("go.mod", "module bank\n");
     site.write("a_test.go", "package bank\nimport \"testing\"\nfunc TestA(t *testing.T) {}\nfunc TestB(t *testing.T) { t.Fatal(\"lost\") }\n");
-    let test = format!("GOCACHE=$PWD/go go test -vet=off -exec '{KEEP}' -run");
+    let test = format!("mkdir -p tmp && TMPDIR=$PWD/tmp GOCACHE=$PWD/go go test -vet=off -exec '{KEEP}' -run");
     site.run(&format!("{test} TestA && {test} TestB")).expect_code(1);
     assert_eq!(kept(&site), ["bank.test-TestB-1: exited 1"]);
     replays_from_a_pack(&site, "bank.test-TestB-1", 1, "lost");

@@ -24,3 +24,12 @@ fn sandbox_with(name: &str) -> Sandbox {
 fn relive(sandbox: &Sandbox, arguments: &str) -> sandbox::Run {
     sandbox.relive(arguments.split_whitespace())
 }
+
+#[test(full)]
+fn races_says_first_that_a_virtual_machine_hides_its_program() {
+    relive_testing::needs::program("perl").require();
+    let site = relive_testing::site::Site::new();
+    let first_line = |program| site.run(&format!("relive record -q {program} && relive races 2>&1 | sed -n 1p")).text();
+    assert!(first_line("perl -e 1").contains("only native accesses, and cannot name the variables or lines of Perl"));
+    assert!(first_line("true").contains("first replay"));
+}

@@ -85,6 +85,17 @@ fn a_register_is_followed_back_over_a_handler_that_has_returned() {
 }
 
 #[test(full)]
+fn a_long_handler_is_not_blamed_for_a_register() {
+    let site = Site::new();
+    let source = "void again(int number) { signal(number, SIG_DFL); for (volatile int left = 1e6; left;) left--; }
+        int main(void) { signal(SIGSEGV, again); *(volatile int *)0 = 1; }";
+    site.run(&format!("echo '{source}' >guest.c; gcc -g -include signal.h guest.c")).expect_code(0);
+    record(&site, "./a.out");
+    let answer = why(&site, "T");
+    assert!(matches!(links(&answer)[..], [only] if only["place"]["line"] == 2), "{answer}");
+}
+
+#[test(full)]
 fn heap_blocks_show_their_allocation_and_release() {
     check(&[
         ("freed", "bad_read", "freed"),

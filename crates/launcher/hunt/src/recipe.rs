@@ -78,6 +78,7 @@ pub(crate) enum Aim {
 /// Preemptions at lines of native code.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[expect(clippy::struct_field_names, reason = "they are the keys of the file")]
 pub(crate) struct Holds {
     pub(crate) places: Vec<Place>,
     /// The indices of the places that a hunt must reach. A correct program may never get to the others.

@@ -175,8 +175,10 @@ impl Store {
     /// [`StoreError::Missing`], [`StoreError::Empty`] or [`StoreError::NotATrace`] if there is no such trace.
     pub fn resolve(&self, named: Option<&Path>) -> Result<PathBuf, StoreError> {
         let Some(named) = named.filter(|named| *named != Path::new(LATEST)) else {
-            let latest = fs::canonicalize(self.root.join(LATEST));
-            return check(latest.map_err(|_| StoreError::Empty { root: self.root.clone() })?);
+            // A recorder that is killed under `--keep-failed` makes no link.
+            let newest = || fs::canonicalize(self.list().ok()?.pop()?.path).ok();
+            let latest = fs::canonicalize(self.root.join(LATEST)).ok().or_else(newest);
+            return check(latest.ok_or_else(|| StoreError::Empty { root: self.root.clone() })?);
         };
         // An entry's name is one plain component: `..` or an empty name must not reach the trace folder itself.
         let is_name = matches!(named.components().collect::<Vec<_>>()[..], [Component::Normal(_)]);

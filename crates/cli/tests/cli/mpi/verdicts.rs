@@ -5,6 +5,16 @@ use relive_testing::site::{expect_message, line_of};
 use relive_testing::timed::TOOL_FAILED;
 
 #[test(full)]
+fn output_in_pieces_is_checked_and_a_bad_address_is_only_an_error() {
+    let site = Mpi::Mpich.site_with("mpi/parser.c");
+    for line in ["seq 10000 >numbers; relive record -o T -- $MPIRUN -n 1 ./guest", "relive replay T"] {
+        assert_eq!(site.run(line).expect_code(0).text(), "sum 50005000\n");
+    }
+    let other = site.run("sed -i 1s/1/2/ numbers; relive replay T");
+    expect_message(&other.expect_code(TOOL_FAILED), &[r#"differs from the recording: "sum 50005001""#]);
+}
+
+#[test(full)]
 fn other_output_is_a_divergence_unless_the_launch_explains_it() {
     let site = Mpi::Mpich.site_with("mpi/verdicts.c");
     site.run("PALS_APID=first relive record -o T -- $MPIRUN -prepend-rank -n 2 ./guest output").expect_code(0);

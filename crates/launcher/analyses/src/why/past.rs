@@ -337,6 +337,15 @@ impl<'a> Past<'a> {
                         continue;
                     }
                     Some(caller) => step = caller,
+                    // The function was too long. If it was a signal handler, its registers are not those of `next`.
+                    None if let Some(fault) = self.interrupted(&step)?
+                        && fault.at.ip == next.at.ip =>
+                    {
+                        self.steps_seen = 0;
+                        leaps += 1;
+                        next = fault;
+                        continue;
+                    }
                     None => {}
                 }
             }
