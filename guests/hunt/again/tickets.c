@@ -16,13 +16,22 @@ static void *sell(void *clerk)
     return clerk;
 }
 
+static void *work(void *clerk)
+{
+    sell(clerk);
+    return NULL;
+}
+
 int main(int argc, char **argv)
 {
+    // One argument skips the test, and two run another one.
+    if (argc > 2)
+        sell(NULL);
     if (argc > 1)
         return 0;
     pthread_t clerks[2];
     for (int index = 0; index < 2; index++)
-        pthread_create(&clerks[index], NULL, sell, index ? argv : NULL);
+        pthread_create(&clerks[index], NULL, work, index ? argv : NULL);
     for (int index = 0; index < 2; index++)
         pthread_join(clerks[index], NULL);
     return sold != 1;

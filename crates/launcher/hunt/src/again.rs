@@ -13,9 +13,10 @@ use crate::{Failure, HuntOptions};
 pub use calibration::{Explained, NoRecipe, make_recipe};
 use holds::Holder;
 use relive_processes::launch::Runtime;
-use relive_processes::program_names::without_hash;
+use relive_processes::program_names::{Kind, without_hash};
 use relive_session::record::Plan;
 use relive_session::replay::{Allow, Replayer};
+use relive_store::failure::failed_process;
 use relive_store::process_tree::{self, Member};
 use relive_trace::recording::Recording;
 use relive_trace::stalls::{Change, Visit};
@@ -57,7 +58,7 @@ impl fmt::Display for Reach {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { place, runs, untried, .. } = self;
         match runs {
-            _ if !self.exists => write!(out, "the recipe's place was not found: {place}"),
+            _ if !self.exists => write!(out, "the first run shows no sign of {place}"),
             0 => write!(out, "no aimed run reached {place}"),
             _ if *untried > 0 => write!(out, "{untried} of the visits were not tried, so allow more --runs: {place}"),
             _ => write!(out, "{runs} of the aimed runs reached {place}"),
@@ -128,6 +129,16 @@ pub(crate) trait Aimer: fmt::Debug {
 }
 
 impl Again<'_> {
+    /// The compiler or the runner that has failed in `trace`, if the recipe's program has never started.
+    pub(crate) fn failed_tool(self, trace: &Path) -> Option<String> {
+        let recording = Recording::open(trace).ok()?;
+        let members = process_tree::members(&recording, trace);
+        let failed = failed_process(&recording, trace)?.number;
+        let name = members.iter().find(|member| member.index == failed)?.name();
+        let is_tool = Kind::Tool.includes(&name) || Kind::GoTool.includes(&name);
+        (is_tool && members.iter().all(|member| program_of(member) != self.recipe.program)).then_some(name)
+    }
+
     /// Finds the recipe's places in a `plain` run.
     pub(crate) fn aimer(self, plain: Run<'_>, options: &HuntOptions<'_>) -> Box<dyn Aimer> {
         let program = &self.recipe.program;

@@ -231,6 +231,9 @@ pub enum HuntError {
     /// The command is a test runner that has run no test.
     #[error("hunt: {0}")]
     NoTest(NoTest),
+    /// Under `--again`, this tool has failed before the test started.
+    #[error("hunt again: {0} failed before the recipe's program started; run the command without relive to see why")]
+    NotStarted(String),
     /// A run has passed, but a part of it ran without the scheduler, and a failure there would not have replayed.
     #[error("hunt: run {run} passed, but was recorded only in part: {why}")]
     Partial {
@@ -316,6 +319,11 @@ impl Hunt<'_> {
                     Progress::Busy => continue,
                     Progress::Failed(failure) => {
                         let found = job.found(failure)?;
+                        if job.run == 1
+                            && let Some(tool) = self.options.again.and_then(|it| it.failed_tool(&found.trace))
+                        {
+                            return Err(HuntError::NotStarted(tool));
+                        }
                         if let Some(aimer) = &self.planner.aimer {
                             self.summary.holds = aimer.holds_in(&job.visits()?);
                         }
@@ -380,6 +388,10 @@ impl Hunt<'_> {
 
     /// Returns the failed run, unless relive's cost has caused the failure.
     fn unless_own_cost(&mut self, found: Found) -> Option<Found> {
+        // Those trials would lack the holds, which the report names.
+        if !self.summary.holds.is_empty() {
+            return Some(found);
+        }
         let mut trials = own_cost::Trials {
             options: self.options,
             found: &found,

@@ -15,7 +15,7 @@ use std::path::Path;
 
 pub(crate) const VERSION: u64 = 1;
 const BYTES_MAX: u64 = 1 << 20;
-pub(crate) const PLACES_MAX: usize = 16;
+pub(crate) const PLACES_MAX: usize = 20;
 pub(crate) const HOLDS_MAX: usize = 4;
 pub(crate) const TIMES_MAX: u32 = (CHANGES_MAX / HOLDS_MAX) as u32;
 /// Twice the most that `--max-stall` allows.
@@ -83,6 +83,9 @@ pub(crate) struct Holds {
     pub(crate) places: Vec<Place>,
     /// The indices of the places that a hunt must reach. A correct program may never get to the others.
     pub(crate) required: Vec<usize>,
+    /// The indices of the places in the outermost functions of the threads. Those must run, because another test may reach
+    /// the same lines of a library.
+    pub(crate) callers: Vec<usize>,
     /// The failure needs buffered stores. It has no holds then.
     pub(crate) delays_stores: bool,
     /// If the failure needs a stall, its length. Half of the holds that are drawn take that long.
@@ -215,7 +218,7 @@ impl Holds {
         require(self.places.len() <= PLACES_MAX && self.holds.len() <= HOLDS_MAX, "it has too many places or holds")?;
         require(self.stall_ms <= Some(MILLISECONDS_MAX), "its stall takes over two hours")?;
         require(!self.required.is_empty(), "it requires no place")?;
-        let mut indices = self.required.iter().chain(self.holds.iter().map(|hold| &hold.place));
+        let mut indices = self.required.iter().chain(&self.callers).chain(self.holds.iter().map(|hold| &hold.place));
         require(indices.all(|&index| index < self.places.len()), "it refers to a place that it lacks")?;
         let is_valid = |when: When| (1..=TIMES_MAX).contains(&when.times) && when.milliseconds <= MILLISECONDS_MAX;
         require(self.holds.iter().all(|hold| is_valid(hold.when)), "the count or the length of a hold is out of range")

@@ -103,6 +103,11 @@ impl Row {
         row
     }
 
+    /// The frames of the user's code, from its place outwards.
+    pub fn stack(&self) -> &[Frame] {
+        &self.stack
+    }
+
     /// The frames of its place and of its callers.
     pub fn shown_frames(&self) -> impl Iterator<Item = &Frame> {
         let is_shown = |place: Place| place == self.place || self.callers.contains(&place);

@@ -18,7 +18,7 @@ pub(super) fn load(named: &Path, options: &HuntArgs) -> Result<Recipe> {
     let path = if is_recipe { named.to_owned() } else { open::find(Some(named))?.join(RECIPE) };
     if !is_recipe && !path.exists() {
         bail!(
-            "hunt again: {} has no recipe; make one with `relive hunt --why` on the build that fails",
+            "hunt again: {} has no recipe; make one with `relive hunt --why` on the build that fails, and give it enough --time",
             named.display()
         );
     }
@@ -57,7 +57,7 @@ pub(super) fn report_failure(recipe: &Recipe, failure: Failure, summary: &Summar
         message::say(format_args!("relive held threads of that run in {}", summary.holds.join(", and in ")));
     }
     let old = relive_timeline::printable(recipe.failure.clone());
-    let how = if ending(failure) == old { format!("which {old} too") } else { format!("but those {old}") };
+    let how = if ending(failure) == old { format!("and it {old} too") } else { format!("but it {old}") };
     message::say(format_args!("{}, {how}", old_rate(recipe)));
 }
 

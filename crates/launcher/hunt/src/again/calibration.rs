@@ -8,7 +8,7 @@ use crate::recorder::{Logged, Recorder};
 use crate::trials::{Stop, Verdict};
 use crate::{Decider, Failure, Found, HuntError, HuntOptions, Made, Pair, Shrunk, Summary, visit};
 use relive_analyses::why::scene_at;
-use relive_debuginfo::frames::{VirtualMachine, is_system};
+use relive_debuginfo::frames::{VirtualMachine, is_dependency, is_system};
 use relive_debuginfo::names::Frame;
 use relive_processes::launch::Runtime;
 use relive_session::record::{Plan, Steering};
@@ -26,6 +26,7 @@ const MEASURING_TIME: Duration = Duration::from_secs(1);
 /// A recipe that has not worked by then gets up to this many runs, for [`SEARCH_TIME`].
 const MEASURED_RUNS_OF_RARE: u32 = 100;
 const PLAIN_RUNS_MAX: u32 = 4;
+const CALLERS_MAX: usize = 2;
 
 /// Why a failure has no recipe.
 #[derive(Debug, thiserror::Error)]
@@ -127,13 +128,26 @@ fn lines_of(frames: impl Iterator<Item = (Frame, bool)>) -> Holds {
         if let Some(place) = Place::of(&frame)
             && is_native(&frame)
             && holds.places.iter().all(|known| known.distance(&place) > 0)
-            && holds.places.len() < PLACES_MAX - HOLDS_MAX
+            && holds.places.len() < PLACES_MAX - HOLDS_MAX - CALLERS_MAX
         {
             holds.required.extend(is_required.then_some(holds.places.len()));
             holds.places.push(place);
         }
     }
     holds
+}
+
+/// Adds the outermost function of the user's own code in each of `stacks`. That is mostly a part of the test.
+fn add_callers<'a>(holds: &mut Holds, stacks: impl Iterator<Item = &'a [Frame]>) {
+    let is_own = |frame: &&Frame| frame.line.is_some() && is_native(frame) && !is_dependency(frame);
+    for caller in stacks.filter_map(|stack| Place::of(stack.iter().rfind(is_own)?)) {
+        let index =
+            holds.places.iter().position(|place| place.function == caller.function).unwrap_or(holds.places.len());
+        if holds.callers.len() < CALLERS_MAX && !holds.callers.contains(&index) {
+            holds.callers.push(index);
+            holds.places.extend((index == holds.places.len()).then_some(caller));
+        }
+    }
 }
 
 impl Calibration<'_> {
@@ -212,10 +226,12 @@ impl Calibration<'_> {
         let preempted = pair.failing.thread_runs.iter().filter(|thread_run| thread_run.preemption.is_some());
         let scenes =
             preempted.rev().take(HOLDS_MAX).filter_map(|it| visit::preemption(failing.replayer(self.runtime)?, it));
+        let sites: Vec<_> = scenes.map(|scene| scene.site).collect();
         let rows = self.explained.comparison.into_iter().flat_map(|it| it.failing.iter().chain(&it.passing));
-        let of_rows = rows.flat_map(Row::shown_frames).map(|frame| (frame.clone(), false));
-        let frames = scenes.map(|scene| (scene.site.place, true)).chain(of_rows);
-        let lines = Holds { delays_stores: pair.needs_buffering, ..lines_of(frames) };
+        let of_rows = rows.clone().flat_map(Row::shown_frames).map(|frame| (frame.clone(), false));
+        let frames = sites.iter().map(|site| (site.place.clone(), true)).chain(of_rows);
+        let mut lines = Holds { delays_stores: pair.needs_buffering, ..lines_of(frames) };
+        add_callers(&mut lines, sites.iter().map(|site| &site.stack[..]).chain(rows.map(Row::stack)));
         let preemptions = pair.failing.thread_runs.iter().rev().filter_map(|it| Some(it.preemption?.ip));
         let preemptions: Vec<u64> = preemptions.take(if pair.needs_buffering { 0 } else { HOLDS_MAX }).collect();
         self.by_holds(lines, pair.failing.thread_runs[pair.last_common].process, &preemptions)

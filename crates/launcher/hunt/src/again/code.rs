@@ -44,9 +44,10 @@ impl Code {
 
     /// The instructions of that line, or else of its whole function.
     pub(super) fn addresses(&self, place: &Place) -> Vec<u64> {
-        if let Some(line) = self.line(place) {
-            return line.addresses.clone();
-        }
+        self.line(place).map_or_else(|| self.of_function(place), |line| line.addresses.clone())
+    }
+
+    pub(super) fn of_function(&self, place: &Place) -> Vec<u64> {
         let of_function = self.lines.iter().filter(|line| line.place.function == place.function);
         of_function.flat_map(|line| line.addresses.iter().copied()).collect()
     }

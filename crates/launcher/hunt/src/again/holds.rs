@@ -3,7 +3,7 @@
 use super::code::{Code, Line};
 use super::stalls::Sleeps;
 use super::{Aimed, Aimer, Reach, Run, moved};
-use crate::recipe::{HOLDS_MAX, Hold, Holds, TIMES_MAX, When};
+use crate::recipe::{HOLDS_MAX, Hold, Holds, Place, TIMES_MAX, When};
 use crate::stalls::rank;
 use fastrand::Rng;
 use relive_session::record::{Plan, Steering};
@@ -25,6 +25,8 @@ const HOLD_COUNTS: [usize; 5] = [1, 2, 2, 3, 3];
 const TIMES: [u32; 9] = [1, 1, 1, 1, 1, 1, 2, 3, TIMES_MAX];
 /// After this many aimed runs the recipe's own holds have shown what they can.
 const RUNS_WITH_OWN_HOLDS: u64 = 20;
+/// Each of those holds then moves to this many instructions nearby.
+const SHIFTS_MAX: usize = 12;
 const FIRST_ARRIVAL: When = When { passing: 0, times: 1, milliseconds: 0 };
 
 /// An instruction in one process.
@@ -58,6 +60,8 @@ pub(super) struct Holder {
     usual: BTreeSet<u64>,
     /// For each place, the runs that have reached it.
     reached: Vec<u64>,
+    /// The runs that have entered its function.
+    entered: Vec<u64>,
     runs: u64,
     random: Rng,
 }
@@ -67,6 +71,7 @@ impl Holder {
         let mut holder = Self {
             addresses: recipe.places.iter().map(|place| code.addresses(place)).collect(),
             reached: vec![0; recipe.places.len()],
+            entered: vec![0; recipe.places.len()],
             recipe,
             code,
             candidates: Vec::new(),
@@ -80,7 +85,8 @@ impl Holder {
         let mut lines: Vec<&Line> = holder.code.lines.iter().collect();
         lines.sort_by_cached_key(|line| std::cmp::Reverse(holder.weight(line).to_bits()));
         let mut seen = BTreeSet::new();
-        let addresses = lines.iter().flat_map(|line| line.addresses.iter().copied());
+        let callers = holder.recipe.callers.iter().flat_map(|&index| holder.addresses[index].iter().take(2));
+        let addresses = callers.chain(lines.iter().flat_map(|line| &line.addresses)).copied();
         holder.candidates = addresses.filter(|&address| seen.insert(address)).collect();
         holder
     }
@@ -204,6 +210,27 @@ impl Holder {
         schedule
     }
 
+    /// The recipe's schedule with one hold at another instruction of its function. Successive `turn`s take the nearest ones in order.
+    fn shifted(&mut self, turn: usize) -> Option<Schedule> {
+        let mut schedule = self.own(true);
+        let count = self.recipe.holds.len();
+        let index = turn.checked_rem(count)?;
+        let old = &self.recipe.places[self.recipe.holds[index].place];
+        let offset = self.code.line(old).map_or(old.offset, |line| line.place.offset);
+        let mut nearby = Vec::new();
+        for line in self.code.lines.iter().filter(|line| line.place.function == old.function) {
+            // The start of the next line comes before the middle of this one.
+            nearby.extend((line.place.offset.abs_diff(offset)..).step_by(2).zip(self.sites(&line.addresses)));
+        }
+        nearby.sort_unstable();
+        nearby.truncate(SHIFTS_MAX);
+        schedule.holds.get_mut(index)?.0 = nearby[(turn / count).checked_rem(nearby.len())?].1;
+        if turn / count >= nearby.len() {
+            schedule.order = self.random.u32(..);
+        }
+        Some(schedule)
+    }
+
     /// A hold at a required place at which threads have arrived, but none was held.
     fn overdue(&mut self) -> Option<Schedule> {
         let unheld = self.recipe.required.iter().filter(|&&index| self.reached[index] == 0);
@@ -237,7 +264,6 @@ impl Holder {
     /// The recipe with `schedule` as its own. `None` if the passing runs have reached none of its places.
     pub(super) fn recipe_with(&self, schedule: &Schedule) -> Option<Holds> {
         let mut places = self.recipe.places.clone();
-        places.retain(|place| !self.code.addresses(place).is_empty());
         let mut holds = Vec::new();
         for &(site, when) in &schedule.holds {
             let line = self.line_at(site.address)?;
@@ -253,7 +279,18 @@ impl Holder {
         if required.is_empty() {
             required.insert((0..places.len()).find(is_usual)?);
         }
-        Some(Holds { places, required: required.into_iter().collect(), order: schedule.order, holds, ..self.recipe })
+        let mut callers = self.recipe.callers.clone();
+        callers.retain(|&index| {
+            self.entered[index] > 0 && required.iter().all(|&it| places[it].function != places[index].function)
+        });
+        Some(Holds {
+            places,
+            callers,
+            required: required.into_iter().collect(),
+            order: schedule.order,
+            holds,
+            ..self.recipe
+        })
     }
 }
 
@@ -264,6 +301,7 @@ impl Aimer for Holder {
         let schedule = match self.runs % 4 {
             _ if self.recipe.delays_stores => self.draw(),
             0 | 2 if self.runs <= RUNS_WITH_OWN_HOLDS => self.own(true),
+            0 | 2 if let Some(schedule) = self.shifted((self.runs - RUNS_WITH_OWN_HOLDS) as usize / 2 - 1) => schedule,
             3 => self.varied(),
             1 if let Some(schedule) = self.overdue() => schedule,
             _ => self.draw(),
@@ -276,9 +314,11 @@ impl Aimer for Holder {
         let own = run.members().into_iter().filter(|member| member.name() == self.code.program);
         let own: BTreeSet<u32> = own.map(|member| member.index).collect();
         let sleeps = Sleeps::among(run.visits);
+        let mut visited = BTreeSet::new();
         let mut held = BTreeSet::new();
         for visit in run.visits.iter().filter(|it| it.kind == Kind::Listed && own.contains(&it.location.process)) {
             let address = visit.location.ip;
+            visited.insert(address);
             let site = Site { address, process_key: visit.place ^ address };
             self.outlasting_ms.entry(site).or_insert_with(|| sleeps.outlasting_ms(visit));
             let count = self.arrivals.entry(site).or_default();
@@ -289,6 +329,9 @@ impl Aimer for Holder {
             if visit.change.is_some() || self.recipe.delays_stores {
                 held.insert(address);
             }
+        }
+        for (runs, place) in self.entered.iter_mut().zip(&self.recipe.places) {
+            *runs += u64::from(self.code.of_function(place).iter().any(|address| visited.contains(address)));
         }
         for (runs, addresses) in self.reached.iter_mut().zip(&self.addresses) {
             *runs += u64::from(addresses.iter().any(|address| held.contains(address)));
@@ -302,7 +345,11 @@ impl Aimer for Holder {
             let place = if exists { moved(old, self.code.line(old).map(|line| &line.place)) } else { old.to_string() };
             Reach { place, exists, runs: self.reached[index], untried: 0 }
         };
-        self.recipe.required.iter().map(reach).collect()
+        let entry = |&index: &usize| {
+            let place = Place { line: None, ..self.recipe.places[index].clone() }.to_string();
+            Reach { place, runs: self.entered[index], ..reach(&index) }
+        };
+        self.recipe.required.iter().map(reach).chain(self.recipe.callers.iter().map(entry)).collect()
     }
 
     fn holds_in(&self, visits: &[Visit]) -> Vec<String> {

@@ -114,7 +114,9 @@ impl<'a> Visits<'a> {
         let mut nearby: Vec<&Named> =
             of_process.filter(|it| !matches!(it.visit.kind, Kind::Point | Kind::OtherClock)).collect();
         nearby.sort_by_key(|it| it.visit.start_ns.abs_diff(own.visit.start_ns));
-        nearby.truncate(if name.place.is_some() { 0 } else { NEARBY_LOOKUPS });
+        // The steps grow, because visits without a line come in rows.
+        let count = if name.place.is_some() { 0 } else { NEARBY_LOOKUPS };
+        let nearby = (0..count).filter_map(|step| nearby.get(step + step.pow(3) / 12).copied()).collect();
         let near = self.with_lines(nearby).map(|(_, name)| name).find(|name| name.place.is_some());
         Some((own.program.clone(), name, near))
     }

@@ -87,6 +87,9 @@ fn wrong_fixes_fail_and_right_ones_pass() {
     build(&sandbox, "tickets.c", &tickets(SALE));
     assert!(has_recipe(&sandbox, "env SECRET=swordfish ./program"));
     succeeds(&sandbox, "! grep -e swordfish -e left -e / found/recipe.json && $RELIVE pack found");
+    expect(&sandbox, "found -n 8 ./program another test", 125);
+    let unbuilt = shell(&sandbox, "$RELIVE hunt --again found sh -c 'gcc -Dsold=1 tickets.c && ./program'");
+    assert!(unbuilt.status == Some(125) && unbuilt.stderr.contains("before the recipe's program"), "{unbuilt:?}");
     let both = "pthread_mutex_lock(clerk ? &stock : &till);\npthread_mutex_lock(clerk ? &till : &stock);";
     for (fix, status) in [
         (format!("{LOCK}\nint any = left > 0;\n{UNLOCK}\nif (any) {{\nleft--;\nsold++;\n}}"), 66),
