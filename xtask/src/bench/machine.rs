@@ -9,8 +9,6 @@ use std::process::Command;
 pub(crate) struct Machine {
     /// The date in UTC.
     pub(crate) date: String,
-    /// The host's name.
-    pub(crate) host: String,
     /// Processor model.
     pub(crate) processor: String,
     /// The number of processors that this process may use.
@@ -39,7 +37,6 @@ impl Machine {
             .map(|(program, argument)| first_line(printed(program, &[argument]).unwrap_or_else(unknown)));
         Self {
             date: printed("date", &["-u", "+%F"]).unwrap_or_else(unknown),
-            host: file("/proc/sys/kernel/hostname").unwrap_or_else(unknown),
             processor: processor.unwrap_or_else(unknown),
             processors: std::thread::available_parallelism().map_or(1, usize::from),
             kernel: file("/proc/sys/kernel/osrelease").unwrap_or_else(unknown),

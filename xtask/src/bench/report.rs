@@ -85,7 +85,7 @@ pub(super) fn markdown(report: &Report) -> String {
 fn heading(report: &Report) -> String {
     let m = &report.machine;
     let (trim, coverage) = statistics::binomial(report.runs);
-    let mut text = format!("# Benchmark of {} on {}\n\n", m.date, m.host);
+    let mut text = format!("# The cost of recording threads\n\nMeasured on {}.\n\n", m.date);
     if report.preliminary {
         text += "**Preliminary, not a result**: too few runs, small sizes or only some programs.\n\n";
     }

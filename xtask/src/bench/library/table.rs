@@ -43,10 +43,10 @@ impl Row {
 
 /// The whole report.
 pub(super) fn markdown(rows: &[Row], failures: &[String], machine: &Machine, options: &Options) -> String {
-    let Machine { date, host, processor, processors, kernel, tools, revision, load } = machine;
+    let Machine { date, processor, processors, kernel, tools, revision, load } = machine;
     let warning = "**Not a result**: too few rounds, small sizes, only a part, or another binary.\n\n";
     let mut text = format!(
-        "# Library benchmark of {date} on {host}\n\n{}\
+        "# The cost of the library level\n\nMeasured on {date}.\n\n{}\
          - machine: {processors} × {processor}, Linux {kernel}\n- tools: {tools}\n\
          - revision {revision}, load average before: {load}\n- command: `cargo xtask bench {}`\n\n\
          The programs are examples of relive-sync and relive-rpc. `lock_cost` and `layer_cost` are not recorded, and \

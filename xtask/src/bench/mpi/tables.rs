@@ -48,10 +48,10 @@ pub(super) fn markdown(results: &Results, machine: &Machine, options: &Options) 
 }
 
 fn heading(machine: &Machine, options: &Options) -> String {
-    let Machine { date, host, processor, processors, kernel, tools, revision, load } = machine;
+    let Machine { date, processor, processors, kernel, tools, revision, load } = machine;
     let warning = "**Not a result**: too few rounds, small sizes, only a part, or another binary.\n\n";
     format!(
-        "# MPI benchmark of {date} on {host}\n\n{}\
+        "# The cost of recording MPI jobs\n\nMeasured on {date}.\n\n{}\
          - machine: {processors} × {processor}, Linux {kernel}\n- tools: {tools}\n\
          - revision {revision}, load average before: {load}\n- command: `cargo xtask bench {}`\n\
          - {RANKS} ranks, {} interleaved rounds; a time is the median and, in brackets, its {:.1} % interval\n",
