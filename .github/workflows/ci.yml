@@ -56,7 +56,7 @@ jobs:
           PARTS: ${{ matrix.parts }}
       # These are installed anew each time. The cache would keep their folders without the files.
       - if: always()
-        run: rm -rf target/distros target/python target/stored-libc target/tmp target/tools target/web
+        run: rm -rf target/distros target/python target/site-tools target/stored-libc target/tmp target/tools target/web
       - if: always()
         uses: actions/upload-artifact@v4
         with:

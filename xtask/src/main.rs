@@ -1,4 +1,4 @@
-//! Developer commands: `cargo xtask demo | test | setup | tidy | dist | distros | released | field | bench | soak | stress`.
+//! Developer commands, which `cargo xtask` lists.
 //!
 //! Nothing here ships, and nothing that ships depends on it. Each command is a module; this file only chooses one.
 #![forbid(unsafe_code)]
@@ -14,9 +14,11 @@ mod demo;
 mod dist;
 mod distros;
 mod field;
+mod picture;
 mod released;
 mod run;
 mod setup;
+mod site;
 mod soak;
 mod stress;
 mod test;
@@ -34,6 +36,8 @@ usage: cargo xtask COMMAND
            RELIVE_LONG=1 also real MPI programs (xtask/packages_long.txt), MPICH 5 and Open MPI 5;
            setup --bench also what benchmarks compare with (xtask/packages_bench.txt)
   tidy     only check the project's own rules
+  site     build the manual as a site in target/site/book, and check its links
+  picture  run the README's hunt, and draw its report in docs/hunt.svg
   dist     build a .deb and a tarball under target/dist; dist --tarball builds only the tarball;
            dist --check also installs and tries both, and `cargo install`; --oldest-glibc builds against glibc 2.34
   distros  run the tests on glibc 2.34, Debian 13 and Debian unstable; distros --help says more
@@ -79,6 +83,8 @@ fn command(args: &[String]) -> Result<bool, Box<dyn Error>> {
         "field" => field::command(rest)?,
         "setup" => setup::command(rest)?,
         "tidy" => tidy::run()?,
+        "site" => site::build()?,
+        "picture" => picture::run()?,
         "dist" => dist::command(rest)?,
         "distros" => distros::command(rest)?,
         "bench" => bench::run(rest)?,

@@ -121,6 +121,7 @@ fn check_sources(tally: &mut Tally) -> Result<(), Box<dyn Error>> {
     stage("ruff and mypy", lints::python)?;
     stage("actionlint and shellcheck", lints::workflows)?;
     stage("eslint and tsc", setup::web::check)?;
+    stage("site", crate::site::build)?;
     stage("dependencies", || lints::dependencies(tally))?;
     let depth = if setup::is_long() { Depth::Compiled } else { Depth::Archives };
     Ok(stage("cargo package", || libraries::check(depth))?)
