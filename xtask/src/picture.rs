@@ -8,7 +8,7 @@ const HUNT: &str = "hunt --why -o found -- ./eviction";
 /// The exit status of a hunt that has found a failure.
 const FOUND: i32 = 66;
 /// Longer lines wrap, as in a terminal.
-const COLUMNS: usize = 144;
+const COLUMNS: usize = 156;
 // Sizes in pixels, for a font of 13.
 const COLUMN_WIDTH: usize = 8;
 const ROW_HEIGHT: usize = 18;
