@@ -13,6 +13,15 @@ static void detached(work how)
     must(pthread_detach(thread));
 }
 
+// Waits for a thread's post, and then lets it run on, by nothing that orders the two. A thread that is preempted right
+// after its post would otherwise never write, and the run would have no race.
+static void await_and_give_way(void)
+{
+    await(&up);
+    for (int turn = 0; turn < 5; turn++)
+        must_be(usleep(2000) == 0);
+}
+
 static void *writing_on(void *argument)
 {
     post(&up);
@@ -61,7 +70,7 @@ static void *writing_and_asleep(void *argument)
 
 static void *leaving(void *argument)
 {
-    await(&up);
+    await_and_give_way();
     shared = 2; // race leaving
     exit(0);
     return argument;
@@ -115,14 +124,14 @@ static void registered_early(void)
 static void returns(void)
 {
     detached(writing_on);
-    await(&up);
+    await_and_give_way();
     shared = 2; // race returns
 }
 
 static void quick_exit_of_main(void)
 {
     detached(writing_on);
-    await(&up);
+    await_and_give_way();
     shared = 2; // race quick_exit_of_main
     _exit(0);
 }
@@ -133,7 +142,7 @@ static void among_others(void)
     detached(writing_on);
     detached(writing_on);
     await(&up);
-    await(&up);
+    await_and_give_way();
 }
 
 static void ordered(void)
@@ -155,14 +164,14 @@ static void locking(void)
 static void waiting(void)
 {
     detached(writing_and_waiting);
-    await(&up);
+    await_and_give_way();
     shared = 2; // race beside_waiting
 }
 
 static void asleep(void)
 {
     detached(writing_and_asleep);
-    await(&up);
+    await_and_give_way();
     shared = 2; // race beside_asleep
 }
 
