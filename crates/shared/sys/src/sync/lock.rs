@@ -52,10 +52,14 @@ impl<T> Lock<T> {
 
     #[cold]
     fn lock_contended(&self) -> Guard<'_, T> {
-        if !self.spin() {
-            while self.state.swap(CONTENDED, Ordering::Acquire) != FREE {
-                futex_wait(&self.state, CONTENDED, None);
-            }
+        if self.spin() { Guard { lock: self, value: PhantomData } } else { self.lock_without_spinning() }
+    }
+
+    /// Acquires the lock, and sleeps at once if it is held.
+    #[cold]
+    pub fn lock_without_spinning(&self) -> Guard<'_, T> {
+        while self.state.swap(CONTENDED, Ordering::Acquire) != FREE {
+            futex_wait(&self.state, CONTENDED, None);
         }
         Guard { lock: self, value: PhantomData }
     }

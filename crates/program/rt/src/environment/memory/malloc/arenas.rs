@@ -118,7 +118,8 @@ impl Arenas {
         }
         let mut clock = 0;
         for arena in self.each() {
-            core::mem::forget(arena.lock.lock());
+            // Like glibc, this does not spin. Spinning threads take turns call by call, and a replay repeats each hand-over.
+            core::mem::forget(arena.lock.try_lock().unwrap_or_else(|| arena.lock.lock_without_spinning()));
             clock = clock.max(arena.object.clock.load(Relaxed));
         }
         if self.0.is_power_of_two() {
