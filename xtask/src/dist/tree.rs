@@ -15,8 +15,17 @@ pub(super) const BINARY: &str = "bin/relive";
 pub(super) const DOC: &str = "share/doc/relive";
 /// The files and folders of the repository that go into [`DOC`]. They keep their paths, so that the manual's links and
 /// the README's commands work there.
-const DOCUMENTS: &[&str] =
-    &["README.md", "ARCHITECTURE.md", "SECURITY.md", "bench", "LICENSE-MIT", "LICENSE-APACHE", "docs", "guests/demo"];
+const DOCUMENTS: &[&str] = &[
+    "README.md",
+    "ARCHITECTURE.md",
+    "CONTRIBUTING.md",
+    "SECURITY.md",
+    "bench",
+    "LICENSE-MIT",
+    "LICENSE-APACHE",
+    "docs",
+    "guests/demo",
+];
 
 /// The generated inputs of a package.
 pub(super) struct Contents {
