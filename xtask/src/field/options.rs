@@ -23,7 +23,7 @@ workloads in both sizes, without --relive and --baseline, writes bench/costs.md.
 target/field/NAME/SIZE-relive, and so does a trace that fails.
 
   --baseline FILE  also measure this binary, and show its figures in brackets
-  --runs N         report the medians of N runs; the default is one run
+  --runs N         report the medians of N runs; the default is one run, and five with --summary
   --size SIZE      measure only this size
 
 With --summary, it measures the four main uses on a few workloads, and writes bench/summary.md with the README's chart.

@@ -48,6 +48,32 @@ fn measure(entry: &Workload, runs: u32, relive: &Path, folder: &Path) -> Outcome
     Ok(ratios)
 }
 
+/// A paragraph on how much the processors slow each other, as two threads of one physical core do.
+fn interference(steps: &Steps, processors: usize) -> Outcome<String> {
+    const ROUNDS: usize = 9;
+    let cpu_of_each = |copies: usize| {
+        let line = format!("seq {copies} | xargs -P {copies} -I _ gzip -c \"$RELIVE\" >/dev/null");
+        let ended = steps.run("gzip", &line, Size::Long.limit())?;
+        match ended.status {
+            Some(0) => Ok(ended.times.cpu / copies as f64),
+            _ => Err(Failure::Other(format!("field: gzip failed: {}", ended.stderr))),
+        }
+    };
+    let mut ratios = Vec::new();
+    for _ in 0..ROUNDS {
+        ratios.push(cpu_of_each(processors)? / cpu_of_each(1)?);
+    }
+    ratios.sort_by(f64::total_cmp);
+    Ok(format!(
+        "\n## Whether the processors slow each other\n\nWith a copy of `gzip` on each processor, a copy takes {:.2} times the \
+         CPU time that it takes alone (the median of {ROUNDS} rounds, which range from {:.2} to {:.2}). A factor above 1 raises \
+         the CPU time of a native run, but not of a run with one thread at a time, whose ratio is then too low by that factor.\n",
+        median(&ratios),
+        ratios[0],
+        ratios[ROUNDS - 1]
+    ))
+}
+
 /// Two bars for each use, on one linear scale.
 fn chart(means: [[f64; 2]; USES.len()]) -> String {
     const LEFT: f64 = 190.0;
@@ -82,7 +108,7 @@ fn line(name: &str, pairs: [[f64; 2]; USES.len()]) -> String {
 /// Measures the workloads, prints the report, and stores it after a whole run.
 pub(super) fn run(workloads: &[Workload], options: &Options, relive: &Path, folder: &Path) -> Outcome {
     let Machine { processors, processor, kernel, revision, load, .. } = Machine::describe();
-    let runs = options.runs.unwrap_or(1);
+    let runs = options.runs.unwrap_or(5);
     let mut text = format!(
         "# What the main uses cost\n\n{processors} × {processor}, Linux {kernel}, revision {revision}, load average before \
          {load}; `cargo xtask field --summary --runs {runs}`.\n\n![The geometric means](summary.svg)\n\n\
@@ -107,6 +133,7 @@ pub(super) fn run(workloads: &[Workload], options: &Options, relive: &Path, fold
     };
     let means = std::array::from_fn(|column| [mean(column, 0), mean(column, 1)]);
     text += &line("**geometric mean**", means);
+    text += &interference(&Steps::new(&folder.join(&workloads[0].name), relive)?, processors)?;
     print!("\n{text}");
     if options.is_whole_run() {
         for (name, contents) in [("bench/summary.md", text), ("bench/summary.svg", chart(means))] {

@@ -71,7 +71,7 @@ pub(super) struct Case {
 impl Case {
     /// The name of the case in the report.
     pub(super) fn name(&self) -> String {
-        format!("{} {}", stem(&self.guest), self.arguments)
+        format!("{} {}", self.guest, self.arguments)
     }
 
     /// Whether the case has a race.
@@ -176,7 +176,7 @@ mod tests {
         let kinds: BTreeSet<_> = cases.iter().map(|case| (&case.guest, case.races())).collect();
         assert_eq!(kinds.len(), cases.len(), "a program is taken at most once with a race and once without");
         assert!(cases.iter().filter(|case| case.races()).all(|case| case.lines.len() <= 4));
-        let mutex = cases.iter().find(|case| case.name() == "mutex different normal lock").expect("a case");
+        let mutex = cases.iter().find(|case| case.name() == "mutex.c different normal lock").expect("a case");
         assert!(mutex.lines.iter().all(|line| line.starts_with("mutex.c:")) && mutex.lines.len() == 2);
     }
 }

@@ -143,7 +143,8 @@ pub(super) fn markdown(findings: &[Finding]) -> String {
          relive was built to pass them and the other tools were not. Runs per case: {}. A race counts as found \
          if a report names one of its source lines. The other tools run the program \
          directly and analyse the order that occurs; relive replays a recording that it made before. The \
-         programs are written so that the same pairs race in every order that they can take.\n\n\
+         programs are written so that the same pairs race in every order that they can take. The table names a case by \
+         its source file and its arguments. A tool has failed if it gave no answer.\n\n\
          | tool | races found | missed | false positives | failed |\n|---|---|---|---|---|\n",
         of(true),
         of(false),
@@ -186,8 +187,8 @@ fn named(findings: &[&Finding], count: impl Fn(&Finding) -> usize) -> String {
         let (some, all) = (count(f), f.runs.len());
         match some {
             0 => None,
-            _ if some == all => Some(f.case.clone()),
-            _ => Some(format!("{} ({some} of {all})", f.case)),
+            _ if some == all => Some(format!("`{}`", f.case)),
+            _ => Some(format!("`{}` ({some} of {all})", f.case)),
         }
     };
     let names: Vec<String> = findings.iter().filter_map(name).collect();
@@ -209,7 +210,7 @@ mod tests {
     #[test]
     fn the_programs_allow_for_the_thread_and_the_annotations_of_tsan() {
         let folder = tempfile::tempdir().unwrap();
-        let program = build_for_tsan("annotated function same", folder.path());
+        let program = build_for_tsan("annotated.c function same", folder.path());
         for (object, status) in [("same", 0), ("other", 66)] {
             // Older versions of TSan cannot start on a kernel that randomises many address bits.
             let mut command = Command::new("setarch");
@@ -222,7 +223,7 @@ mod tests {
     #[test]
     fn tsan_ignores_libraries_only_in_openmp_programs() {
         let folder = tempfile::tempdir().unwrap();
-        for (name, ignores) in [("openmp parallel right", true), ("spin held", false)] {
+        for (name, ignores) in [("openmp.c parallel right", true), ("spin.c held", false)] {
             let command = Peer::TsanGcc.command(&build_for_tsan(name, folder.path()));
             assert_eq!(command.get_envs().any(|(variable, _)| variable == "TSAN_OPTIONS"), ignores, "{name}");
         }

@@ -14,8 +14,9 @@ pub(super) fn markdown(kernels: &[Kernel], about: &str, threads: usize) -> Strin
     let mut text = format!(
         "# What the race detector costs and finds\n\n{about}\n{}.\n\n\
          Each figure is the user and system time of all processes of a command, divided by that of the native run in the \
-         same round. A cell has the median and its interval. A run is killed after {} s, and its time is then a lower \
-         bound (`>`). The last column has the peak resident memory of the largest process, for each of the others.\n\n\
+         same round. A cell has the median and a confidence interval, which up to eight rounds is their minimum and \
+         maximum. A run is killed after {} s, and its time is then a lower bound \
+         (`>`). The last column has the peak resident memory of the largest process, for each of the others.\n\n\
          ## Beside ThreadSanitizer\n\n\
          Programs run with {threads} threads. A racy kernel is built with `-DRACY`, which adds a statistic without a lock \
          to an inner loop; `races` then needs both of its replays. The last five programs are lock-free.\n\n{}\n\
