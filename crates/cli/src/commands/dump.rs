@@ -31,7 +31,7 @@ processes and threads come before their records. At the library level each line 
 FIELD=VALUE…, and --thread also takes the name of an RPC processor."
 )]
 pub(crate) struct DumpArgs {
-    /// The trace: a folder, a packed file, or a name in the trace folder [default: the latest]
+    /// The trace: a folder, a packed trace, or a name in the trace folder [default: the latest]
     trace: Option<PathBuf>,
     /// For an MPI job, the rank to print
     #[arg(long, value_name = "N")]

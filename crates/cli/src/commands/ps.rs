@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, Args)]
 #[command(after_help = "A trace has the arguments of its first program only. For the others relive replays it.")]
 pub(crate) struct PsArgs {
-    /// The trace: a folder, a packed file, or a name in the trace folder [default: the latest]
+    /// The trace: a folder, a packed trace, or a name in the trace folder [default: the latest]
     trace: Option<PathBuf>,
     /// For an MPI job, the rank to list
     #[arg(long, value_name = "N")]

@@ -23,7 +23,7 @@ undecided, the replay diverged from the recording, the recording can't be used, 
 found a race.")]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct RacesArgs {
-    /// The trace: a folder, a packed file, or a name in the trace folder [default: the latest]
+    /// The trace: a folder, a packed trace, or a name in the trace folder [default: the latest]
     trace: Option<PathBuf>,
     /// For an MPI job, the rank to analyse
     #[arg(long, value_name = "N", conflicts_with = "live")]

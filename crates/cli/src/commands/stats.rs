@@ -33,7 +33,7 @@ another thread had used the object in the meantime. RESULTS counts the stored re
 the attempts that failed, such as a trylock of a held lock. The process numbers are \
 those that `relive replay --process` takes.")]
 pub(crate) struct StatsArgs {
-    /// The trace: a folder, a packed file, or a name in the trace folder [default: the latest]
+    /// The trace: a folder, a packed trace, or a name in the trace folder [default: the latest]
     trace: Option<PathBuf>,
     /// For an MPI job, show the threads of this rank instead of the list of ranks
     #[arg(long, value_name = "N")]

@@ -315,20 +315,40 @@ fn commands(store: &Store) -> Vec<String> {
     names
 }
 
+/// The `help` of a command, with a reference in place of each description that an earlier command has too.
+fn without_repetitions<'a>(help: &str, command: &'a str, described: &mut Vec<(String, &'a str)>) -> String {
+    const INDENT: &str = "          ";
+    let lines: Vec<_> = help.lines().map(str::trim_end).collect();
+    let mut kept = String::new();
+    for entry in lines.chunk_by(|_, next| next.is_empty() || next.starts_with(INDENT)) {
+        let text = entry.join("\n");
+        let has_description = entry.get(1).is_some_and(|line| line.starts_with(INDENT));
+        match described.iter().find(|(earlier, _)| *earlier == text) {
+            _ if entry[0].starts_with("  -h, --help") && !command.is_empty() => kept.push('\n'),
+            Some((_, first)) if has_description => kept.extend([entry[0], "  (see ", first, ")\n\n"]),
+            _ => kept.extend([&text, "\n"]),
+        }
+        described.push((text, command));
+    }
+    kept.replace("\nOptions:\n\n", "\n").replace("\n\n\n", "\n\n")
+}
+
 #[test(full)]
 fn the_command_line_reference_is_current() {
     let store = Store::empty();
-    let mut page = "# Command line\n\nMade from the definitions in `crates/cli/src`; to make it again, run\n\n\
-        ```\nRELIVE_WRITE_DOCS=1 cargo test --test cli reading::\n```\n"
+    let mut page = "# Command line\n\n<!-- Made by: RELIVE_WRITE_DOCS=1 cargo test --test cli reading:: -->\n\n\
+        ```sh\nrelive help record\n```\n\nThis page has the help of each command. It omits the repeated `--help`, and describes an \
+        argument or option only for the first command that has it.\n"
         .to_owned();
+    let mut described = Vec::new();
     let commands = commands(&store);
     for command in std::iter::once("").chain(commands.iter().map(String::as_str)) {
         let arguments: Vec<&str> = [command, "--help"].into_iter().filter(|word| !word.is_empty()).collect();
         let help = store.command(&arguments).env("COLUMNS", "100").output().expect("relive starts").stdout;
         let help = String::from_utf8(help).expect("UTF-8");
-        let lines: Vec<_> = help.lines().map(str::trim_end).collect();
+        let help = without_repetitions(&help, command, &mut described);
         let title = ["relive", command].join(" ");
-        page.extend(["\n## ", title.trim_end(), "\n\n```\n", &lines.join("\n"), "\n```\n"]);
+        page.extend(["\n## ", title.trim_end(), "\n\n```\n", help.trim_end(), "\n```\n"]);
     }
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cli.md");
     if std::env::var_os("RELIVE_WRITE_DOCS").is_some() {

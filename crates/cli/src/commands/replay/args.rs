@@ -15,7 +15,7 @@ use std::time::Duration;
 replay diverged from the recording.")]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct ReplayArgs {
-    /// The trace: a folder, a packed file, or a name in the trace folder [default: the latest]
+    /// The trace: a folder, a packed trace, or a name in the trace folder [default: the latest]
     pub(crate) trace: Option<PathBuf>,
     /// Options for gdb or lldb, after `--`, such as -i=mi
     #[arg(value_name = "GDB-OPTION", requires = "debugger")]
