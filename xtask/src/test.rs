@@ -25,7 +25,8 @@ is missing.
   --rest        only what --full adds
   --only PART   only one part of that: lints, crates, glibc, cli, guests, library or races
 
-The commit chooses which of the rotating tests run. RELIVE_TEST_SEED overrides it, and RELIVE_LONG=1 runs them all.
+The commit chooses which of the rotating tests run. RELIVE_TEST_SEED=N overrides it, and RELIVE_TEST_SEED=all runs them
+all. RELIVE_LONG=1 also gives them more repetitions and larger inputs.
 ";
 
 /// The test binaries that run `relive` itself. Only they have tiers.

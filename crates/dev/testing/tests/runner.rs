@@ -66,6 +66,7 @@ fn each_test_is_in_one_tier() {
     assert_eq!(selected(&[("RELIVE_TEST_TIER", "quick")]), [true, false, false]);
     assert_eq!(selected(&[("RELIVE_TEST_TIER", "rest")]), [false, true, false]);
     assert_eq!(selected(&[("RELIVE_TEST_TIER", "rest"), ("RELIVE_LONG", "1")]), [false, true, true]);
+    assert_eq!(selected(&[("RELIVE_TEST_SEED", "all")]), [true, true, true]);
     run("tier::", &[("RELIVE_TEST_TIER", "other")]).expect_code(101);
 }
 

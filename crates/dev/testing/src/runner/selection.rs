@@ -22,13 +22,20 @@ pub enum Tier {
     Long,
 }
 
-/// Divides `tests`, which are sorted by name, into those to run and those that are left out. Without a seed no
-/// rotating test is chosen.
+/// Which of the rotating tests a run has.
+#[derive(Clone, Copy)]
+enum Choice {
+    None,
+    BySeed(u64),
+    All,
+}
+
+/// Divides `tests`, which are sorted by name, into those to run and those that are left out.
 pub(super) fn divide(mut tests: Vec<Test>) -> (Vec<Test>, Vec<Test>) {
     tests.retain(|test| is_wanted(test.tier));
-    let seed = seed();
-    let mut matrix_rotation = rotation(seed, MATRIX_PERIOD);
-    let mut long_rotation = rotation(seed, LONG_PERIOD);
+    let choice = choice();
+    let mut matrix_rotation = rotation(choice, MATRIX_PERIOD);
+    let mut long_rotation = rotation(choice, LONG_PERIOD);
     tests.into_iter().partition(|test| match test.tier {
         Tier::Quick | Tier::Full => true,
         Tier::Matrix => matrix_rotation(),
@@ -45,17 +52,28 @@ fn is_wanted(tier: Tier) -> bool {
     }
 }
 
-fn seed() -> Option<u64> {
-    let text = std::env::var("RELIVE_TEST_SEED").ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("RELIVE_TEST_SEED is `{text}`; set it to a number")))
+fn choice() -> Choice {
+    match std::env::var("RELIVE_TEST_SEED").as_deref() {
+        _ if long() => Choice::All,
+        Ok("all") => Choice::All,
+        Ok(text) => match text.parse() {
+            Ok(seed) => Choice::BySeed(seed),
+            Err(_) => panic!("RELIVE_TEST_SEED is `{text}`; set it to a number or to `all`"),
+        },
+        Err(_) => Choice::None,
+    }
 }
 
 /// Says for one test after the other whether it is chosen. Neighbours by name alternate, so each mode gets its share.
-fn rotation(seed: Option<u64>, period: u64) -> impl FnMut() -> bool {
+fn rotation(choice: Choice, period: u64) -> impl FnMut() -> bool {
     let mut count = 0;
     move || {
         count += 1;
-        long() || seed.is_some_and(|seed| seed % period == count % period)
+        match choice {
+            Choice::None => false,
+            Choice::BySeed(seed) => seed % period == count % period,
+            Choice::All => true,
+        }
     }
 }
 
