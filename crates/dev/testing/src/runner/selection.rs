@@ -56,10 +56,8 @@ fn choice() -> Choice {
     match std::env::var("RELIVE_TEST_SEED").as_deref() {
         _ if long() => Choice::All,
         Ok("all") => Choice::All,
-        Ok(text) => match text.parse() {
-            Ok(seed) => Choice::BySeed(seed),
-            Err(_) => panic!("RELIVE_TEST_SEED is `{text}`; set it to a number or to `all`"),
-        },
+        Ok(text) if let Ok(seed) = text.parse() => Choice::BySeed(seed),
+        Ok(text) => panic!("RELIVE_TEST_SEED is `{text}`; set it to a number or to `all`"),
         Err(_) => Choice::None,
     }
 }
