@@ -175,12 +175,9 @@ fn a_published_deadlock_of_logrus_is_explained() {
     site.run(&format!("{HUNT} -n 9000 ./p")).expect_code(66);
     let lines =
         ["// formats", "// logs"].map(|mark| format!("logrus.go:{}", line_of("languages/published/logrus.go", mark)));
-    expect(
-        &site,
-        "relive why T",
-        66,
-        &["cycle: goroutine 1", &lines[0], &lines[1], "logrus.(*Entry).write() entry.go"],
-    );
+    // logrus is a library, so the report has the function that the program called, and not those inside it.
+    let taken = "goroutine 1 holds it, and took it at github.com/sirupsen/logrus.(*Entry).Info() entry.go";
+    expect(&site, "relive why T", 66, &["cycle: goroutine 1", &lines[0], &lines[1], taken]);
 }
 
 #[test(long)]
