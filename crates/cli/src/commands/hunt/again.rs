@@ -57,7 +57,11 @@ pub(super) fn report_failure(recipe: &Recipe, failure: Failure, summary: &Summar
         message::say(format_args!("relive held threads of that run in {}", summary.holds.join(", and in ")));
     }
     let old = relive_timeline::printable(recipe.failure.clone());
-    let how = if ending(failure) == old { format!("and it {old} too") } else { format!("but it {old}") };
+    let how = if ending(failure) == old {
+        format!("and that build {old} too")
+    } else {
+        format!("but that build {old}, so this may be another bug")
+    };
     message::say(format_args!("{}, {how}", old_rate(recipe)));
 }
 
