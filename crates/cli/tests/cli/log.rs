@@ -115,6 +115,26 @@ fn an_array_of_fortran_has_its_bounds_at_the_call_and_a_loop_no_further_round() 
 }
 
 #[test(full)]
+fn an_inlined_call_never_has_the_argument_of_the_previous_one() {
+    let (site, _) = recorded("gcc -g -O2", "spilled.c", "./guest");
+    let rows = objects(&site, "T --calls make");
+    assert_eq!(rows.len(), 2);
+    for (row, argument) in rows.iter().zip([1920.0, 1080.0]) {
+        let shown = &row["values"]["number"];
+        assert!(shown == argument || shown == "<optimised out>", "{row}");
+    }
+}
+
+#[test(full)]
+fn a_new_mapping_is_no_write() {
+    let site = Site::new();
+    let map = "int *cell = mmap((void *)0x200000000, 4096, 3, MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED, -1, 0);";
+    site.write("p.c", &format!("#include <sys/mman.h>\nint main(void) {{ {map} *cell = 7; }}"));
+    site.run("gcc -g p.c && relive record -q -o T ./a.out").expect_code(0);
+    assert_eq!(events(&site, "T --writes 0x200000000:4"), ["write 0x200000000:4 = 0x7 (was 0x0)"]);
+}
+
+#[test(full)]
 fn a_class_may_be_described_in_another_unit() {
     let site = Site::new();
     let class = "namespace n { struct Box { virtual ~Box(); int size = 7; }; }";

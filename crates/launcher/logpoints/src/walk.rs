@@ -82,7 +82,7 @@ impl<'w, 'p, 'l> Walk<'w, 'p, 'l> {
         }
         for name in &self.points.inlined {
             self.list.note(format!(
-                "the inlined calls of {name} have no return, and the compiler may have merged or removed some"
+                "the inlined calls of {name} have no return, and the compiler may have merged, removed or repeated some"
             ));
         }
         Ok(())
@@ -137,7 +137,10 @@ impl<'w, 'p, 'l> Walk<'w, 'p, 'l> {
         let machine =
             Halted { modules: &self.program.thread_locals, memory: inspector.memory()?, thread, frame_rule: None };
         let live = self.watched.iter_mut().filter(|watched| watched.contents.is_some()).enumerate();
-        let changes = live.flat_map(|(own, watched)| watched.changes(&machine, own == index)).collect();
+        let changes: Vec<_> = live.flat_map(|(own, watched)| watched.changes(&machine, own == index)).collect();
+        if changes.is_empty() {
+            return Ok(());
+        }
         let own =
             stop.access.and_then(|store| self.program.symbols.frames(store.ip, false).into_iter().find(is_source));
         let place = match own {

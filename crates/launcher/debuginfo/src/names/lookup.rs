@@ -204,7 +204,7 @@ impl Symbols {
             ..innermost
         };
         let scopes = &scopes_of(entries, &function);
-        let context = Context { debug, entries, bias, function: Some(function), pc, view: None };
+        let context = Context { debug, entries, bias, function: Some(function), pc, view: None, spills: Vec::new() };
         let at_view = |view| {
             let viewpoint =
                 Viewpoint { context: Context { view, ..context.clone() }, scopes, owner: None, next_line: u64::MAX };

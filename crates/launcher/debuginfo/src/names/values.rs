@@ -80,6 +80,17 @@ pub(super) struct Context<'e, 'a> {
     pub(super) pc: u64,
     /// gcc's location view: the number of the row among those that the line table has for `pc`. `None` for the last one.
     pub(super) view: Option<u64>,
+    /// Those between `pc` and the next branch, as far as they are known.
+    pub(super) spills: Vec<Spill>,
+}
+
+/// An instruction that copies a register to the stack.
+#[derive(Clone, Copy)]
+pub(super) struct Spill {
+    /// The file address of the next instruction.
+    pub(super) end: u64,
+    /// The slot's distance from the stack pointer.
+    pub(super) offset: i64,
 }
 
 /// How to find and show a value before one instruction.

@@ -8,7 +8,8 @@
 //! 3. it lies in a loop that has no other start.
 
 use crate::code::CodeFile;
-use iced_x86::{Decoder, DecoderOptions, FlowControl, Instruction, Mnemonic};
+use crate::names::values::Spill;
+use iced_x86::{Decoder, DecoderOptions, FlowControl, Instruction, Mnemonic, OpKind, Register};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
@@ -84,6 +85,13 @@ fn is_jump(instruction: &Instruction) -> bool {
     matches!(instruction.flow_control(), FlowControl::UnconditionalBranch | FlowControl::ConditionalBranch)
 }
 
+fn is_spill(instruction: &Instruction) -> bool {
+    let stores = instruction.op0_kind() == OpKind::Memory && instruction.op1_kind() == OpKind::Register;
+    let is_slot = instruction.memory_base() == Register::RSP && instruction.memory_index() == Register::None;
+    let moves = [Mnemonic::Mov, Mnemonic::Movss, Mnemonic::Movsd, Mnemonic::Vmovss, Mnemonic::Vmovsd];
+    stores && is_slot && moves.contains(&instruction.mnemonic())
+}
+
 /// The indices of the marks at `address`.
 fn marks_at(marks: &[Mark], address: u64) -> Range<usize> {
     marks.partition_point(|mark| mark.address < address)..marks.partition_point(|mark| mark.address <= address)
@@ -96,6 +104,16 @@ impl Flow {
             (range.start, file.bytes(range.start, (range.end - range.start) as usize).unwrap_or_default())
         };
         Self::of(ranges.iter().map(part).collect())
+    }
+
+    /// The copies of registers to the stack, from `address` up to the next branch or change of the stack pointer.
+    pub(super) fn spills(&self, address: u64) -> Vec<Spill> {
+        let is_plain = |it: &&Instruction| {
+            it.flow_control() == FlowControl::Next && !it.is_stack_instruction() && it.op0_register() != Register::RSP
+        };
+        let run = self.instructions.range(address..).map(|(_, instruction)| instruction).take_while(is_plain);
+        let spill = |it: &Instruction| Spill { end: it.next_ip(), offset: it.memory_displacement64().cast_signed() };
+        run.filter(|it| is_spill(it)).map(spill).collect()
     }
 
     fn of(parts: Vec<(u64, Vec<u8>)>) -> Self {

@@ -248,6 +248,7 @@ impl<'s, 'a> Function<'s, 'a> {
             function,
             pc,
             view: (self.copies == Copies::ByStatement).then_some(view),
+            spills: self.flow.spills(pc),
         };
         Viewpoint { context, scopes: &self.scopes, owner: Some(owner), next_line }
     }

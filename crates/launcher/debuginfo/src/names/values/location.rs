@@ -1,11 +1,12 @@
 //! Evaluates DWARF expressions (DWARF 5, sections 2.5 and 2.6), and chooses among those of a location list.
 
 use super::object::{Object, Piece, Place};
-use super::{Absent, Context, Machine};
+use super::{Absent, Context, Machine, RSP};
 use crate::names::dwarf::{Entry, Slice};
 use gimli::{AttributeValue, Encoding, EvaluationResult as Needs, LittleEndian, Operation, RawLocListEntry as Raw};
 use gimli::{Reader, Value, ValueType};
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// A corrupt expression could loop for ever.
 const OPERATIONS_MAX: u32 = 1000;
@@ -29,6 +30,9 @@ pub(super) struct Program {
     types: BTreeMap<usize, ValueType>,
     /// The entries of `.debug_addr`, by index.
     addresses: BTreeMap<usize, u64>,
+    /// The offset of a stack slot that is filled only at the end of the location's range. gcc may give that slot as the
+    /// location of an inlined call's argument, although it still has an earlier value.
+    unfilled_slot: Option<i64>,
 }
 
 impl Location {
@@ -48,14 +52,28 @@ impl Location {
         match self {
             Self::Absent(why) => Err(*why),
             Self::Fixed(object) => Ok(object.clone()),
-            Self::Computed(program) => program.run(machine, None),
+            Self::Computed(program) => {
+                let object = program.run(machine, None)?;
+                if let Some(offset) = program.unfilled_slot
+                    && let Some(top) = machine.register(RSP)
+                    && object.address() == Some((top as u64).wrapping_add_signed(offset))
+                {
+                    return Err(Absent::OptimisedOut);
+                }
+                Ok(object)
+            }
         }
     }
 }
 
 /// The expression of a location list that gcc has given views. Several statements may begin at one address, and a
 /// variable has another value before each. The list's ranges may then be empty, and gimli's plain iterator drops those.
-fn at_view<'a>(context: &Context<'_, 'a>, entry: &Entry<'a>, views: usize) -> Option<gimli::Expression<Slice<'a>>> {
+/// Also returns the range.
+fn at_view<'a>(
+    context: &Context<'_, 'a>,
+    entry: &Entry<'a>,
+    views: usize,
+) -> Option<(Range<u64>, gimli::Expression<Slice<'a>>)> {
     let dwarf = &context.entries.dwarf;
     let mut views = Slice::new(context.debug.location_lists(entry.unit.encoding()).get(views..)?, LittleEndian);
     let list = dwarf.attr_locations_offset(&entry.unit, entry.value(gimli::DW_AT_location)?).ok()??;
@@ -77,7 +95,7 @@ fn at_view<'a>(context: &Context<'_, 'a>, entry: &Entry<'a>, views: usize) -> Op
         let first = (code.start, views.read_uleb128().ok()?);
         let end = (code.end, views.read_uleb128().ok()?);
         if (first..end).contains(&(context.pc, context.view?)) {
-            return Some(expression);
+            return Some((code, expression));
         }
     }
 }
@@ -106,8 +124,13 @@ impl Program {
     /// The expression that the attribute `name` of `entry` has at the point of `context`.
     pub(super) fn of<'a>(context: &Context<'_, 'a>, entry: &Entry<'a>, name: gimli::DwAt) -> Option<Self> {
         let views = entry.value(gimli::DW_AT_GNU_locviews).and_then(|value| value.offset_value());
+        let mut unfilled_slot = None;
         let expression = if let (Some(views), Some(_)) = (views, context.view) {
-            at_view(context, entry, views)?
+            let (code, expression) = at_view(context, entry, views)?;
+            if code.start == context.pc {
+                unfilled_slot = context.spills.iter().find(|spill| spill.end == code.end).map(|spill| spill.offset);
+            }
+            expression
         } else {
             let mut all = context.entries.locations(entry, entry.value(name)?).into_iter();
             all.find(|(code, _)| code.as_ref().is_none_or(|code| code.contains(&context.pc)))?.1
@@ -119,6 +142,7 @@ impl Program {
             frame_base: None,
             types: BTreeMap::new(),
             addresses: BTreeMap::new(),
+            unfilled_slot,
         };
         let mut operations = expression.operations(program.encoding);
         while let Some(operation) = operations.next().ok()? {

@@ -196,7 +196,15 @@ impl Symbols {
         let bias = module.raw.bias;
         let typed = image.debug.as_ref().and_then(|debug| {
             global_in(
-                &Context { debug, entries: &debug.entries(), bias, function: None, pc: 0, view: None },
+                &Context {
+                    debug,
+                    entries: &debug.entries(),
+                    bias,
+                    function: None,
+                    pc: 0,
+                    view: None,
+                    spills: Vec::new(),
+                },
                 path,
                 resolve,
             )
