@@ -140,6 +140,38 @@ OPAQUE void even(void)
     check(100);
 }
 
+OPAQUE void coefficient(void)
+{
+    next[7] = 1e30; // coefficient: stored
+    barrier();
+    for (int i = 0; i < 60; i++) {
+        cells[0] *= terms[7];
+        barrier();
+    }
+    result = cells[0] * next[7];
+    check(100);
+}
+
+OPAQUE void offset(void)
+{
+    counts[0] = -900000000; // offset: stored
+    counts[1] = -50000000;
+    barrier();
+    result = terms[counts[0] + counts[1]];
+}
+
+OPAQUE double *element(double **array, int index) { return array[index]; }
+
+OPAQUE void stray(void)
+{
+    double **array = calloc(2, sizeof *array);
+    char *volatile neighbour = calloc(1, 4000);
+    free(neighbour);
+    counts[0] = 200; // stray: stored
+    barrier();
+    result = *element(array, counts[0]);
+}
+
 #define CASE(name) if (strcmp(argv[1], #name) == 0) name()
 
 int main(int argc, char **argv)
@@ -154,4 +186,7 @@ int main(int argc, char **argv)
     CASE(minimum);
     CASE(integers);
     CASE(even);
+    CASE(coefficient);
+    CASE(offset);
+    CASE(stray);
 }

@@ -178,6 +178,10 @@ pub struct Typed {
     pub member: Option<String>,
     /// The member's type, if it is a scalar.
     pub scalar: Option<Scalar>,
+    /// The size of the struct, or 0 if its type is incomplete.
+    pub object_size: u64,
+    /// The paths to the instruction disagree about the type, as in an interpreter's loop, so this may be the wrong one.
+    pub is_disputed: bool,
 }
 
 impl Symbols {
@@ -349,7 +353,13 @@ impl Symbols {
         let (path, base) = variables::part(&entries, of, reached.at + within);
         // The array index is not known statically.
         let member = code.typing.types.name(reached.of).map(|of| of.to_owned() + &path.replace("[0]", "[]"));
-        Some(Typed { is_atomic: reached.is_atomic, member, scalar: base })
+        Some(Typed {
+            is_atomic: reached.is_atomic,
+            member,
+            scalar: base,
+            object_size: code.typing.types.size(reached.of),
+            is_disputed: reached.is_disputed,
+        })
     }
 
     /// One line of advice for each module that was looked up but has no line information.

@@ -37,6 +37,35 @@ fn a_number_is_followed_through_arithmetic_and_long_loops() {
 }
 
 #[test(full)]
+fn a_huge_coefficient_and_bad_indices_lead_to_their_stores() {
+    check_numbers("-g -O2", &["coefficient", "offset", "stray"]);
+}
+
+#[test(full)]
+fn memory_beyond_the_declared_type_is_named_by_its_store() {
+    let site = Site::new();
+    let types = "struct head { struct head *next; long kind; }; struct leaf { struct head head; int *value; };";
+    let clear = "__attribute__((noipa)) void clear(struct leaf *leaf) { leaf->value = 0; }";
+    let get = "__attribute__((noipa)) int get(struct head *head) { return *((struct leaf *)head)->value; }";
+    let main = "int main(void) { struct leaf *leaf = __builtin_malloc(24); clear(leaf); return get(&leaf->head); }";
+    site.write("cast.c", &[types, clear, get, main].join("\n"));
+    site.run("gcc -g -O2 cast.c").expect_code(0);
+    record(&site, "./a.out");
+    let answer = why(&site, "T");
+    assert_eq!(links(&answer)[0]["variable"], "leaf.value", "{answer}");
+}
+
+#[test(full)]
+fn memory_whose_type_depends_on_the_path_is_named_by_its_store() {
+    let site = built("why/either.c", "-g -O2");
+    for (side, member) in [("left", "left.first"), ("right", "right.second")] {
+        record(&site, &format!("./guest {side}"));
+        let answer = why(&site, "T");
+        assert_eq!(links(&answer)[0]["variable"], member, "{answer}");
+    }
+}
+
+#[test(full)]
 fn where_nothing_stands_out_each_operand_has_a_command() {
     let site = built("why/numbers.c", "-g -O2");
     expect_chain(&site, "./guest", "numbers.c", ("gradual", "accumulated"));

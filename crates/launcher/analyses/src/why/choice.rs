@@ -106,9 +106,11 @@ impl Evidence<'_> {
         // Of two terms that cancel, the larger need not be the wrong one. But a compiler divides an integer by such a sum.
         let cancels =
             terms[0] * signs[0] * terms[1] * signs[1] < 0.0 && (self.result.is_float || self.kind != Kind::Sum);
+        // Formulas have negative terms by design. If both are negative, neither explains the sign.
+        let share_sign = self.result.is_float && small * signs[1 - index] < 0.0;
         let rule = if large.abs() > dominance * small.abs() {
             Rule::Dominant
-        } else if self.symptom == Symptom::Negative && large < 0.0 && signs[index] > 0.0 {
+        } else if self.symptom == Symptom::Negative && large < 0.0 && signs[index] > 0.0 && !share_sign {
             Rule::Negative
         } else if self.result.is_outlier(if cancels { Symptom::Unknown } else { self.symptom }) {
             Rule::Larger
@@ -145,7 +147,8 @@ impl Evidence<'_> {
             weights[index] >= FACTOR_MIN.ln() && (weights[index] - weights[1 - index] >= DOMINANCE.ln() || is_outlier);
         let extreme = stands_out.then_some(Choice { index, rule: Rule::Extreme });
         // The sign of a number that has exploded is an accident.
-        if symptom == Symptom::Negative && !is_outlier {
+        let has_outlier = self.operands[index].is_outlier(Symptom::Unknown) && extreme.is_some();
+        if symptom == Symptom::Negative && !is_outlier && !has_outlier {
             return only(&factors, Rule::Negative, |it| it < 0.0).or(extreme);
         }
         extreme
@@ -219,6 +222,9 @@ mod tests {
             (Kind::Quotient, &[3.0, 1e-20], 3e20, Symptom::Large, Some(1)),
             (Kind::Quotient, &[1.6e9, 2e9], 0.8, Symptom::Unknown, None),
             (Kind::Product, &[1e-5, -3.0], -3e-5, Symptom::Negative, Some(1)),
+            (Kind::Product, &[-1e-5, 1e9], -1e4, Symptom::Negative, Some(1)),
+            (Kind::Sum, &[0.3, -1.2], -0.9, Symptom::Negative, Some(1)),
+            (Kind::Sum, &[-0.3, -0.8], -1.1, Symptom::Negative, None),
             (Kind::Product, &[1e-5, 3.0], 3e-5, Symptom::Large, None),
             (Kind::Minimum, &[f64::NAN, 4.0], 4.0, Symptom::Small, Some(1)),
             (fused, &[1e9, 0.0, 7.0], 7.0, Symptom::Large, Some(2)),

@@ -2,6 +2,7 @@
 
 mod arithmetic;
 mod loops;
+mod rivals;
 
 use super::decision::reads_canary;
 use super::number::{Hint, Symptom};
@@ -16,6 +17,7 @@ use relive_checkpoints::inspector::Step;
 use relive_checkpoints::operands::Slot;
 use relive_processes::maps::Mapping;
 use relive_trace::control::debugger::Moment;
+use rivals::Rival;
 
 /// A chain ends after this many links outside a thread's own stack, or this many writers of any kind, with no arithmetic.
 const LINKS_MAX: usize = 16;
@@ -99,7 +101,8 @@ pub(super) fn freed(past: &mut Past<'_>, free: &HeapCall) -> Result<RawChain, En
 
 /// Follows the value that `slot` has before `step`.
 pub(super) fn follow(past: &mut Past<'_>, step: &Step, slot: Slot, hint: Hint) -> Result<RawChain, EngineError> {
-    Follower::new(past, hint).finish(Next::value(step, slot))
+    let (chain, rivals) = Follower::new(past, hint).run(Next::value(step, slot))?;
+    rivals::reconsider(past, chain, rivals)
 }
 
 /// Follows the value that `store` writes to `slot`.
@@ -109,7 +112,8 @@ pub(super) fn follow_store(past: &mut Past<'_>, store: &Step, slot: Slot) -> Res
     let mut follower = Follower::new(past, Hint::NONE);
     follower.links.push(RawLink { value, ..RawLink::new(Action::Stored, store.at, slot) });
     let next = follower.through_instruction(Write { step: store, slot, value, user: &after.unwrap_or(*store) })?;
-    follower.finish(next)
+    let (chain, rivals) = follower.run(next)?;
+    rivals::reconsider(past, chain, rivals)
 }
 
 /// If `chain` ends at the allocation of a block that was freed before the moment `used`, adds that to it.
@@ -175,6 +179,7 @@ struct Follower<'p, 'a> {
     typed: usize,
     last_operation: usize,
     loops: Loops,
+    rivals: Vec<Rival>,
     unwritten: Option<Slot>,
     crosses_threads: bool,
     whole: Option<Whole>,
@@ -198,13 +203,15 @@ impl<'p, 'a> Follower<'p, 'a> {
             typed: 0,
             last_operation: 0,
             loops: Loops::default(),
+            rivals: Vec::new(),
             unwritten: None,
             crosses_threads: false,
             whole: None,
         }
     }
 
-    fn finish(mut self, mut next: Next) -> Result<RawChain, EngineError> {
+    /// Follows the chain to its end. Also returns the huge factors that it has passed over.
+    fn run(mut self, mut next: Next) -> Result<(RawChain, Vec<Rival>), EngineError> {
         let is_pointer = self.hint.is_pointer;
         let mut writers = 0;
         let end = loop {
@@ -225,8 +232,8 @@ impl<'p, 'a> Follower<'p, 'a> {
             writers = if self.last_operation == last_operation { writers + 1 } else { 0 };
         };
         self.change_type(false, self.hint.is_float);
-        let Self { links, crosses_threads, hint, unwritten, .. } = self;
-        Ok(RawChain { links, end, is_pointer, crosses_threads, hint, unwritten })
+        let Self { links, crosses_threads, hint, unwritten, rivals, .. } = self;
+        Ok((RawChain { links, end, is_pointer, crosses_threads, hint, unwritten }, rivals))
     }
 
     /// Notes whether an operation has given a floating-point number, and whether it has taken one.
@@ -347,6 +354,11 @@ impl<'p, 'a> Follower<'p, 'a> {
         }
         self.links.push(read);
         Ok(match writer {
+            Writer::Heap(call) if let Some(index) = self.stray_index(load, slot, &call)? => {
+                self.change_type(false, false);
+                self.hint = Hint::of_index(load.get(index));
+                Next::value(load, Slot::of(index))
+            }
             Writer::Heap(call) => self.through_heap(&call, slot)?,
             // Go's allocator does not clear the memory that it gets from the kernel.
             Writer::Outside(step) if self.past.layout.go_function(step.at.ip) == Some("runtime.sysMmap") => {
@@ -364,6 +376,19 @@ impl<'p, 'a> Follower<'p, 'a> {
             Writer::Nothing => self.at_start(slot),
             Writer::Instruction(..) | Writer::Caller(_) | Writer::Unknown => Next::End(End::Limit),
         })
+    }
+
+    /// The index register of `load`, if that has led from a live block to `slot` in the other block of `call`.
+    fn stray_index(&mut self, load: &Step, slot: Slot, call: &HeapCall) -> Result<Option<Register>, EngineError> {
+        let access = load.accesses().into_iter().find(|access| access.slot.overlap(slot).is_some());
+        let Some(access) = access.filter(|it| it.base.is_gpr64() && it.index.is_gpr64()) else { return Ok(None) };
+        let base = load.get(access.base);
+        if call.block.range().contains(&base) || !self.past.layout.is_readable(base) {
+            return Ok(None);
+        }
+        let home = self.past.heap_call(base, load.at, 0)?;
+        let is_live = home.is_some_and(|it| !it.frees() && it.block.range().contains(&base) && it.at != call.at);
+        Ok(is_live.then_some(access.index))
     }
 
     fn through_heap(&mut self, call: &HeapCall, slot: Slot) -> Result<Next, EngineError> {

@@ -148,6 +148,14 @@ impl<'a> Namer<'a> {
     fn member(&self, step: &Step, address: u64) -> Option<(String, Option<Scalar>)> {
         let access = step.accesses().into_iter().find(|access| access.slot.range().contains(&address))?;
         let typed = self.symbols().by_type(step.at.ip, access.slot.size, address - access.slot.start)?;
+        if typed.is_disputed {
+            return None;
+        }
+        // Beyond the end of its type lies either the next element of an array, or the rest of a larger type after a cast.
+        let is_relative = step.instruction.memory_base().is_gpr64();
+        if is_relative && step.instruction.memory_displacement64().cast_signed() >= typed.object_size.cast_signed() {
+            return None;
+        }
         let member = typed.member?;
         // Go names the type of a generic function's argument by all of its fields.
         let of_shape = member

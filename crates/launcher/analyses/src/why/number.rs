@@ -91,4 +91,11 @@ pub(super) struct Hint {
 impl Hint {
     pub(super) const NONE: Self = Self { is_pointer: false, is_float: false, symptom: Symptom::Unknown };
     pub(super) const POINTER: Self = Self { is_pointer: true, ..Self::NONE };
+
+    /// The hint for an index or an offset that has given a bad address. It may have been computed in 32 bits.
+    pub(super) fn of_index(bits: u64) -> Self {
+        let size = if bits > u32::MAX.into() { 8 } else { 4 };
+        let is_negative = Number::new(bits, size, false).signed() < 0;
+        Self { symptom: if is_negative { Symptom::Negative } else { Symptom::Unknown }, ..Self::NONE }
+    }
 }

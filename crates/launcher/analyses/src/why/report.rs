@@ -193,6 +193,8 @@ pub enum Rule {
     Larger,
     /// It is the factor or divisor that does most to the size of the result.
     Extreme,
+    /// It is a huge factor whose chain leads to a store, while that of the larger factor finds no origin.
+    Origin,
     /// It is a factor or a divisor of zero.
     Zero,
     /// It gives the result its sign.

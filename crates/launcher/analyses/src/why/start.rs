@@ -32,6 +32,8 @@ pub(super) enum Suspect {
     Nothing,
     Pointer(Slot),
     Number(Slot),
+    /// The register has the index of a bad access.
+    Index(Register),
     /// The decision behind the step, which is a call that has led to this later one.
     Condition(Box<Step>),
     /// The operands of the test that has led to the step, or to the user's call around it.
@@ -194,11 +196,9 @@ pub(super) fn of_fault(past: &mut Past<'_>, step: &Step, signal: u32) -> Result<
     let is_scaled = step.instruction.memory_index_scale() > 1;
     let suspect = match (access.base.is_gpr(), access.index.is_gpr()) {
         (false, false) => Suspect::Nothing,
-        (false, true) => Suspect::Number(Slot::of(access.index)),
-        (true, true) if past.layout.is_readable(base) => Suspect::Number(Slot::of(access.index)),
-        (true, true) if !is_scaled && past.layout.is_readable(step.get(access.index)) => {
-            Suspect::Number(Slot::of(access.base))
-        }
+        (false, true) => Suspect::Index(access.index),
+        (true, true) if past.layout.is_readable(base) => Suspect::Index(access.index),
+        (true, true) if !is_scaled && past.layout.is_readable(step.get(access.index)) => Suspect::Index(access.base),
         (true, true) if !is_scaled && culprit(past, [base, step.get(access.index)]) == 1 => {
             Suspect::Pointer(Slot::of(access.index))
         }
@@ -244,6 +244,7 @@ pub(super) fn chains(past: &mut Past<'_>, namer: &Namer<'_>, start: &Start) -> R
     let mut chains = match start.suspect {
         Suspect::Nothing => Vec::new(),
         Suspect::Number(slot) => vec![follow(past, step, slot, Hint::NONE)?],
+        Suspect::Index(register) => vec![follow(past, step, Slot::of(register), Hint::of_index(step.get(register)))?],
         Suspect::Pointer(slot) => {
             let mut chain = follow(past, step, slot, Hint::POINTER)?;
             add_release(past, &mut chain, step.at)?;

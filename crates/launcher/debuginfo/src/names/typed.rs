@@ -88,11 +88,20 @@ pub(super) struct Reached {
     pub(super) at: u64,
     /// Whether the accessed member has an atomic type.
     pub(super) is_atomic: bool,
+    /// The paths to the instruction disagree about the type.
+    pub(super) is_disputed: bool,
+}
+
+/// What a memory operand points to.
+#[derive(Clone, Copy)]
+struct Target {
+    pointer: Pointer,
+    is_disputed: bool,
 }
 
 /// The targets of the instructions in the functions that were analysed. An interpreter's loop takes long, and has many races.
 #[derive(Default)]
-pub(super) struct Targets(HashMap<u64, Option<Pointer>>);
+pub(super) struct Targets(HashMap<u64, Option<Target>>);
 
 impl Targets {
     /// The static target of the `size`-byte access at `pc`. `bytes` are those of the file.
@@ -106,9 +115,9 @@ impl Targets {
             flow.follow();
             flow.collect_targets(&mut self.0);
         }
-        let pointer = (*self.0.entry(pc).or_default())?;
+        let Target { pointer, is_disputed } = (*self.0.entry(pc).or_default())?;
         let is_atomic = pointer.leaf(typing, size as usize).shared == Shared::Atomic;
-        Some(Reached { of: pointer.of, at: u64::try_from(pointer.at).ok()?, is_atomic })
+        Some(Reached { of: pointer.of, at: u64::try_from(pointer.at).ok()?, is_atomic, is_disputed })
     }
 }
 

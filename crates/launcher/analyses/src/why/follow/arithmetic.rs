@@ -256,6 +256,7 @@ impl Follower<'_, '_> {
             self.last_operation = self.links.len();
         }
         let Some(choice) = choice else { return Ok(Next::End(End::Computed)) };
+        self.note_rival(step, inputs, &evidence, choice);
         self.loops.baseline.take_if(|_| choice.rule != Rule::Updated);
         self.hint = Hint { is_pointer: false, is_float: takes_floats, symptom: evidence.symptom_of(choice) };
         self.whole = None;
@@ -340,6 +341,9 @@ impl Follower<'_, '_> {
         {
             let chosen = culprit(self.past, [first.bits, offset]);
             self.hint.is_pointer = !self.past.layout.is_readable(numbers[1 - chosen].bits);
+            if !self.hint.is_pointer {
+                self.hint = Hint::of_index(numbers[chosen].bits);
+            }
             return Ok(Some(operation.inputs[chosen]));
         }
         if write.slot.is_memory() && self.past.layout.is_in_library(write.step.at.ip) {

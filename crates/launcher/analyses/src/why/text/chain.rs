@@ -146,6 +146,7 @@ fn describe_choice(cause: &Cause, link: &Link, lines: &mut Vec<String>) {
             Rule::Dominant => "which dominates",
             Rule::Larger => "the larger term",
             Rule::Extreme => "the most extreme",
+            Rule::Origin => "because it found no origin for the other factor",
             Rule::Zero => "the zero",
             Rule::Negative => "for its sign",
             Rule::Updated => "the running total",

@@ -5,7 +5,7 @@
 //! never returns appears to fall through with unknown registers.
 
 use super::function::{Function, Slot, number};
-use super::{Accessed, Found, Pointer};
+use super::{Accessed, Found, Pointer, Target};
 use iced_x86::{ConditionCode, FlowControl, Instruction, InstructionInfoFactory, Mnemonic, OpAccess, OpKind, Register};
 use relive_patch::atomics::Access;
 use std::cell::RefCell;
@@ -18,21 +18,33 @@ struct State {
     registers: [Option<Pointer>; 16],
     /// What spilled words on the stack point to.
     spilled: BTreeMap<Slot, Pointer>,
+    /// A bit for each register that has another type on another path, or was computed from such a register.
+    disputed: u32,
 }
 
 impl State {
     /// Merges the state of another path into this one. Returns whether anything was added.
     fn meet(&mut self, other: &Self) -> bool {
         let mut is_more = false;
-        for (own, other) in self.registers.iter_mut().zip(other.registers) {
+        let mut disputed = self.disputed | other.disputed;
+        for (register, (own, other)) in self.registers.iter_mut().zip(other.registers).enumerate() {
             is_more |= own.is_none() && other.is_some();
+            if own.zip(other).is_some_and(|(own, other)| own.of != other.of) {
+                disputed |= 1 << register;
+            }
             *own = own.or(other);
         }
+        is_more |= disputed != self.disputed;
+        self.disputed = disputed;
         for (slot, pointer) in &other.spilled {
             is_more |= !self.spilled.contains_key(slot);
             self.spilled.entry(*slot).or_insert(*pointer);
         }
         is_more
+    }
+
+    fn is_disputed(&self, register: Register) -> bool {
+        number(register).is_some_and(|register| self.disputed >> register & 1 != 0)
     }
 }
 
@@ -96,10 +108,11 @@ impl<'f, 't, 'c> Flow<'f, 't, 'c> {
     }
 
     /// Adds the target of each instruction's memory operand to `targets`.
-    pub(super) fn collect_targets(&self, targets: &mut HashMap<u64, Option<Pointer>>) {
+    pub(super) fn collect_targets(&self, targets: &mut HashMap<u64, Option<Target>>) {
         self.each(&mut |instruction, state| {
             let target = if has_memory(instruction) { self.operand_target(instruction, state).0 } else { None };
-            targets.entry(instruction.ip()).or_insert(target);
+            let is_disputed = state.is_disputed(instruction.memory_base());
+            targets.entry(instruction.ip()).or_insert(target.map(|pointer| Target { pointer, is_disputed }));
         });
     }
 
@@ -133,7 +146,9 @@ impl<'f, 't, 'c> Flow<'f, 't, 'c> {
         let end = self.blocks.range(first + 1..).next().map_or(instructions.len(), |(next, _)| *next);
         for instruction in &instructions[first..end] {
             self.function.each_value(instruction.ip(), |register, pointer| {
-                state.registers[register].get_or_insert(pointer);
+                if *state.registers[register].get_or_insert(pointer) == pointer {
+                    state.disputed &= !(1 << register);
+                }
             });
             visit(instruction, &state);
             state = self.after(instruction, state);
@@ -206,12 +221,17 @@ impl<'f, 't, 'c> Flow<'f, 't, 'c> {
             }
             _ => None,
         };
+        let sources = [instruction.op1_register(), instruction.memory_base()];
+        let updates = matches!(instruction.mnemonic(), Mnemonic::Add | Mnemonic::Sub);
+        let is_disputed = sources.into_iter().any(|it| state.is_disputed(it))
+            || updates && state.is_disputed(instruction.op0_register());
         spill(instruction, &mut state);
         let mut usage = self.usage.borrow_mut();
         for used in usage.info(instruction).used_registers() {
             let writes = !matches!(used.access(), OpAccess::Read | OpAccess::CondRead | OpAccess::None);
             if let Some(register) = number(used.register().full_register()).filter(|_| writes) {
                 state.registers[register] = None;
+                state.disputed &= !(1 << register);
                 // A call restores the stack pointer, so spilled words stay valid.
                 if !matches!(instruction.flow_control(), FlowControl::Call | FlowControl::IndirectCall) {
                     state.spilled.retain(|(base, _), _| *base != register);
@@ -224,6 +244,7 @@ impl<'f, 't, 'c> Flow<'f, 't, 'c> {
         }
         if let Some((to, pointer)) = result {
             state.registers[to] = Some(pointer);
+            state.disputed |= u32::from(is_disputed) << to;
         }
         state
     }
