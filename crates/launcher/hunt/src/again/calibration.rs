@@ -99,7 +99,12 @@ pub fn make_recipe(explained: Explained<'_>, runtime: &Runtime, deadline: Option
             }
             Decider::EndOfSecond(made) => calibration.by_stall(&[*made], true),
             Decider::Input(input) if input.source == crate::Source::WallClock => {
-                return calibration.by_stall(&found.made, true);
+                // The run may have met the bad time by chance, and any stall that it had then says nothing.
+                let at_reading = input.stall_at.map(|visit| Made { change: visit.with(Action::EndSecond(0)), visit });
+                return match calibration.by_stall(at_reading.as_slice(), true) {
+                    Err(NoRecipe::NoPlace | NoRecipe::NeverWorked) => calibration.by_stall(&found.made, true),
+                    other => other,
+                };
             }
             Decider::Input(_) => return Err(NoRecipe::NoPlace),
         },

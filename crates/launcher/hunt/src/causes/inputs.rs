@@ -81,6 +81,8 @@ pub struct ByInput {
     pub reading: Option<(Visit, [u64; 2])>,
     /// The next reading of the wall clock in the hunt's run, if a new second had begun by then, and soon.
     pub next: Option<Visit>,
+    /// Where a stall can delay the later of those readings of the wall clock.
+    pub stall_at: Option<Visit>,
 }
 
 /// Whether each schedule passes with `varied` and then fails with `inputs`. A failure comes last, because the program may
@@ -139,12 +141,18 @@ fn explain_by(recorder: &mut Recorder<'_>, inputs: &Inputs) -> Result<Option<Box
         let passing = recorder.log(Steering::Plain, &varied, &[])?;
         if passing.verdict == Verdict::Passes && decides(recorder, inputs, &varied)? {
             let narrowed = unless_stopped(narrow(recorder, inputs, source, variant))?;
-            let decider = Decider::Input(ByInput { source, reading: None, next: None });
+            let decider = Decider::Input(ByInput { source, reading: None, next: None, stall_at: None });
             let whole = Decided { decider, failing: failing.files, passing: passing.files };
             return Ok(Some(Box::new(narrowed.unwrap_or(whole))));
         }
     }
     Ok(None)
+}
+
+/// The last visit at which the thread of `reading` was about to read the wall clock.
+fn wall_clock_before(visits: &[Visit], reading: &Visit) -> Option<Visit> {
+    let earlier = visits.iter().take_while(|&visit| visit != reading);
+    earlier.filter(|it| it.kind == Kind::WallClock && it.location.thread == reading.location.thread).last().copied()
 }
 
 fn passing_variant(recorder: &mut Recorder<'_>, inputs: &Inputs, sources: &[Source]) -> Result<Option<usize>, Stop> {
@@ -189,6 +197,8 @@ fn narrow(
     let ends_second =
         |&next: &u64| source == Source::WallClock && next / SECOND > value / SECOND && next - value < SECOND;
     let next = readings.get(kept.end).map(|next| next.value).filter(ends_second).and(visits.next());
-    let decider = Decider::Input(ByInput { source, reading, next });
+    let later = next.or(reading.map(|(visit, _)| visit));
+    let stall_at = later.and_then(|later| wall_clock_before(&failing.visits, &later));
+    let decider = Decider::Input(ByInput { source, reading, next, stall_at });
     Ok(Some(Decided { decider, failing: failing.files, passing: passing.files }))
 }
