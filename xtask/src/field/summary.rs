@@ -51,17 +51,17 @@ fn measure(entry: &Workload, runs: u32, relive: &Path, folder: &Path) -> Outcome
 /// A paragraph on how much the processors slow each other, as two threads of one physical core do.
 fn interference(steps: &Steps, processors: usize) -> Outcome<String> {
     const ROUNDS: usize = 9;
-    let cpu_of_each = |copies: usize| {
+    let cpu_of_each = |copies: u32| {
         let line = format!("seq {copies} | xargs -P {copies} -I _ gzip -c \"$RELIVE\" >/dev/null");
         let ended = steps.run("gzip", &line, Size::Long.limit())?;
         match ended.status {
-            Some(0) => Ok(ended.times.cpu / copies as f64),
+            Some(0) => Ok(ended.times.cpu / f64::from(copies)),
             _ => Err(Failure::Other(format!("field: gzip failed: {}", ended.stderr))),
         }
     };
     let mut ratios = Vec::new();
     for _ in 0..ROUNDS {
-        ratios.push(cpu_of_each(processors)? / cpu_of_each(1)?);
+        ratios.push(cpu_of_each(processors as u32)? / cpu_of_each(1)?);
     }
     ratios.sort_by(f64::total_cmp);
     Ok(format!(
