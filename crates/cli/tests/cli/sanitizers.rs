@@ -116,6 +116,14 @@ fn the_leak_check_runs_only_on_request_and_then_ends_the_recording() {
     }
 }
 
+#[test]
+fn a_clone_may_stop_a_thread_that_is_in_the_translator() {
+    let sandbox = Sandbox::new();
+    sandbox.build_with("tracer", include_str!("../../../../guests/transparency/tracer.c"), &["-O0"]);
+    let recorded = sandbox.relive(["record", "--level", "serial", "./tracer"]);
+    assert_eq!((recorded.status, recorded.stdout.trim_end()), (Some(0), "done"), "{}", recorded.stderr);
+}
+
 /// Like the runtime of gcc 11, this library cannot free a block while it looks up libc's functions.
 const EARLY_RUNTIME: &str = r#"
 #define _GNU_SOURCE

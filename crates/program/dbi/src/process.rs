@@ -25,6 +25,7 @@ pub(crate) mod requeue;
 pub(crate) mod signals;
 mod syscalls;
 mod threads;
+mod tracing;
 
 pub(crate) use syscalls::SYSCALL_BYTES;
 pub use syscalls::native;

@@ -4,6 +4,7 @@
 //! a stub in this library (see `kernel_boundary`), so that a signal that arrives meanwhile sees the program either
 //! before or after its call.
 
+use super::tracing::{PTRACE, stops_target};
 use crate::context_switch::kernel_boundary;
 use crate::engine::{Arrival, Engine};
 use crate::host::Host;
@@ -88,6 +89,10 @@ impl<H: Host, T: Tool> Engine<H, T> {
                 // The parent of a `vfork` child waits.
                 self.release_cache(area);
                 let result = self.make_child(area, out, number);
+                return self.complete_syscall(area, out, result);
+            }
+            PTRACE if stops_target(area.argument(0)) => {
+                let result = self.stop_target(area);
                 return self.complete_syscall(area, out, result);
             }
             EXIT => self.end_thread(area),
