@@ -50,14 +50,14 @@ impl Drop for Frozen {
     }
 }
 
-/// The anonymous memory of the process that has the thread `tid`.
-pub(crate) fn resident_bytes(tid: u32) -> u64 {
-    procfs::memory_bytes(tid, "status", "RssAnon:").unwrap_or(0)
+/// The anonymous memory of process `pid`.
+pub(crate) fn resident_bytes(pid: u32) -> u64 {
+    procfs::live_thread(pid).and_then(|tid| procfs::memory_bytes(tid, "status", "RssAnon:")).unwrap_or(0)
 }
 
 /// Whether that process has shared memory that neither a fork nor a [`Snapshot`] would copy. A snapshot has the pool, which
 /// stands in for shared files.
-pub(crate) fn has_uncopied_memory(tid: u32) -> bool {
+pub(crate) fn has_uncopied_memory(pid: u32) -> bool {
     let is_uncopied = |mapping: &Mapping| {
         let start = mapping.range.start as usize;
         // At the syscall level the stage-0 loader's mapping of the control block stays.
@@ -67,7 +67,7 @@ pub(crate) fn has_uncopied_memory(tid: u32) -> bool {
             && is_of_program
             && !mapping.path.to_string_lossy().contains(POOL_NAME)
     };
-    maps::of(tid).map_or(true, |mappings| mappings.iter().any(is_uncopied))
+    maps::of(pid).map_or(true, |mappings| mappings.iter().any(is_uncopied))
 }
 
 /// Checkpoints in the order of their moments.

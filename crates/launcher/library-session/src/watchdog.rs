@@ -85,12 +85,6 @@ fn external_end(part: &Part) -> Option<String> {
         .or(killed.or(part.interrupted).map(|signal| format!("it was ended by {}", signals::name(signal.into()))))
 }
 
-/// Whether a process has exited completely. If only its main thread has exited, it shows as a zombie while the other
-/// threads run.
-fn is_gone(pid: u32) -> bool {
-    !procfs::alive(pid) && procfs::threads(pid).map_or(0, Iterator::count) <= 1
-}
-
 /// The failure that a process has reported, if any.
 pub(crate) fn reported(trace: &LibraryTrace, control: &Control<'_>) -> Result<Option<Divergence>, LibraryError> {
     let Some(reported) = control.reported() else { return Ok(None) };
@@ -116,8 +110,9 @@ impl<'a> Watchdog<'a> {
         let has_ended = running.iter().all(|part| part.outcome.is_some());
         // The slots of a process are final only if they are read after it has exited.
         let started = self.slots().into_iter().filter(|slot| slot.tape.header.kind == Kind::Process && slot.pid != 0);
-        let gone: BTreeSet<u64> = started.filter(|slot| is_gone(slot.pid)).map(|slot| slot.tape.header.id).collect();
-        let is_empty = has_ended && self.family.members().iter().all(|&(pid, _)| is_gone(pid));
+        let gone: BTreeSet<u64> =
+            started.filter(|slot| !procfs::alive(slot.pid)).map(|slot| slot.tape.header.id).collect();
+        let is_empty = has_ended && self.family.members().iter().all(|&(pid, _)| !procfs::alive(pid));
         let slots = self.slots();
         if let Some(divergence) = reported(self.trace, self.control)? {
             return Ok(Some(Verdict::Diverged(divergence)));
@@ -202,8 +197,9 @@ impl<'a> Watchdog<'a> {
             let was_killed = |slot: &&Progress<'_>| {
                 (slot.tape.header.kind, slot.tape.header.ending) == (Kind::Process, Ending::Unknown) && slot.pid != 0
             };
-            targets
-                .extend(slots.iter().filter(was_killed).filter(|it| !is_gone(it.pid)).map(|it| (it.pid, Signal::KILL)));
+            targets.extend(
+                slots.iter().filter(was_killed).filter(|it| procfs::alive(it.pid)).map(|it| (it.pid, Signal::KILL)),
+            );
         }
         self.signals_sent += u32::from(!targets.is_empty());
         targets.iter().map(|&(pid, signal)| procfs::signal(pid, signal)).count() > 0

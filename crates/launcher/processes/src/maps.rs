@@ -87,7 +87,14 @@ impl Mapping {
 /// # Errors
 /// If the process is gone, or `/proc` refuses access.
 pub fn of(pid: u32) -> io::Result<Vec<Mapping>> {
-    read(&procfs::path(pid, "maps"))
+    let of_thread = |tid| read(&procfs::path(tid, "maps"));
+    let mappings = of_thread(pid)?;
+    if !mappings.is_empty() {
+        return Ok(mappings);
+    }
+    // A main thread loses its memory when it begins to exit, although the other threads may go on.
+    let mut others = procfs::threads(pid).into_iter().flatten().filter_map(|tid| of_thread(tid).ok());
+    Ok(others.find(|mappings| !mappings.is_empty()).unwrap_or_default())
 }
 
 /// The mappings of this process. Its own ID would be wrong if `/proc` belongs to another PID namespace.

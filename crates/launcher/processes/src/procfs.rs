@@ -55,9 +55,16 @@ pub fn link(pid: u32, name: &str) -> Option<PathBuf> {
     fs::read_link(path(pid, name)).ok()
 }
 
-/// Whether the process exists and is not a zombie.
+/// Whether the process has a thread that has not ended.
 pub fn alive(pid: u32) -> bool {
-    parse_stat(&path(pid, "stat")).is_some_and(|state| !matches!(state.letter, 'Z' | 'X'))
+    live_thread(pid).is_some()
+}
+
+/// Such a thread, and if possible the main one. If that has exited before the others, `/proc` shows the process as a zombie
+/// without memory.
+pub fn live_thread(pid: u32) -> Option<u32> {
+    let lives = |&tid: &u32| parse_stat(&path(tid, "stat")).is_some_and(|state| !matches!(state.letter, 'Z' | 'X'));
+    Some(pid).filter(lives).or_else(|| threads(pid)?.find(lives))
 }
 
 /// Whether there is a process with this id, even a zombie. Unlike [`alive`], this reads no file.
@@ -74,11 +81,8 @@ pub fn is_gone(pid: u32) -> bool {
 pub fn runs_and_is_younger(pid: u32) -> bool {
     let start_time = |fields: &[String]| fields.get(START_TIME)?.parse::<u64>().ok();
     let Some(stat) = fields(&path(pid, "stat")) else { return false };
-    // A process whose main thread has exited is a zombie with more than one thread.
-    let has_ended =
-        matches!(stat.first().map(String::as_str), Some("Z" | "X")) && stat.get(17).is_some_and(|n| n == "1");
     let is_younger = || start_time(&stat) >= fields("/proc/self/stat").and_then(|own| start_time(&own));
-    !has_ended && pid != std::process::id() && is_younger()
+    alive(pid) && pid != std::process::id() && is_younger()
 }
 
 /// When the process started, in clock ticks since the boot.

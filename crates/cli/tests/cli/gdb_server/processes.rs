@@ -76,6 +76,26 @@ fn a_worker_that_shares_memory_has_checkpoints() {
 }
 
 #[test(full)]
+fn a_checkpoint_has_a_child_whose_main_thread_has_exited() {
+    let sandbox = recorded("debugger/orphaned_worker.c", SERIAL);
+    // The server takes a checkpoint before a call.
+    let commands = [
+        "break halfway",
+        "run",
+        "call (int)getpid()",
+        "watch answer",
+        "continue",
+        "continue",
+        "reverse-continue",
+        "delete",
+        "continue",
+    ];
+    let [.., write, _, end] = debug(&sandbox, commands);
+    expect(&write, &["Old value = 7", "New value = 6"]);
+    expect(&end, &["the last answer is 10", "exited normally"]);
+}
+
+#[test(full)]
 fn a_program_can_be_debugged_before_its_exec() {
     let sandbox = Sandbox::new();
     let source =

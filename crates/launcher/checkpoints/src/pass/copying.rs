@@ -102,11 +102,8 @@ impl Pass<'_> {
             );
             return Ok(());
         };
-        // The main thread may have exited, and its files in `/proc` are empty then.
-        let mut tids = pids.clone();
-        tids[0] = self.shared.turns()[stop.thread as usize].tid.load(Relaxed);
-        let bytes: u64 = tids.iter().copied().map(resident_bytes).sum();
-        if bytes >= budget || tids.into_iter().any(has_uncopied_memory) {
+        let bytes: u64 = pids.iter().copied().map(resident_bytes).sum();
+        if bytes >= budget || pids.iter().copied().any(has_uncopied_memory) {
             log::debug!("no checkpoint at clock {}: its {bytes} bytes are too many, or some are shared", stop.at.clock);
             return Ok(());
         }

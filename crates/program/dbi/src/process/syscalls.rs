@@ -4,7 +4,7 @@
 //! a stub in this library (see `kernel_boundary`), so that a signal that arrives meanwhile sees the program either
 //! before or after its call.
 
-use super::tracing::{PTRACE, stops_target};
+use super::tracing::stops_target;
 use crate::context_switch::kernel_boundary;
 use crate::engine::{Arrival, Engine};
 use crate::host::Host;
@@ -16,7 +16,7 @@ use relive_sys::linux::constants::{self, neg_errno};
 use relive_sys::linux::signal::is_own_code;
 use relive_sys::linux::syscall::number::{
     ARCH_PRCTL, CLONE, CLONE3, EXIT, EXIT_GROUP, FORK, FUTEX, MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, PRCTL,
-    RT_SIGACTION, RT_SIGRETURN, SHMAT, SIGALTSTACK, VFORK,
+    PTRACE, RT_SIGACTION, RT_SIGRETURN, SHMAT, SIGALTSTACK, VFORK,
 };
 
 const ARCH_SET_GS: u64 = constants::ARCH_SET_GS as u64;

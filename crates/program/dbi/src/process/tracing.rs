@@ -7,16 +7,12 @@ use crate::engine::Engine;
 use crate::host::Host;
 use crate::spill_area::Area;
 use crate::tool::Tool;
-use relive_sys::linux::constants::{P_PID, WEXITED, neg_errno};
-use relive_sys::linux::syscall::number::WAITID;
+use relive_sys::linux::constants::{P_PID, WALL, WEXITED, WNOWAIT, WSTOPPED, neg_errno};
+use relive_sys::linux::syscall::number::{PTRACE, WAITID};
 use relive_sys::linux::syscall::syscall6;
 
-pub(super) const PTRACE: usize = 101;
 const PTRACE_ATTACH: u64 = 16;
 const PTRACE_INTERRUPT: u64 = 0x4207;
-const WSTOPPED: usize = 2;
-const WNOWAIT: usize = 0x0100_0000;
-const WALL: usize = 0x4000_0000;
 
 /// Whether this request of `ptrace` stops its target.
 pub(super) fn stops_target(request: u64) -> bool {

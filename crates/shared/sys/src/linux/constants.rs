@@ -101,6 +101,11 @@ pub const CLONE_VFORK: usize = general::CLONE_VFORK as usize;
 pub const CLONE_THREAD: usize = general::CLONE_THREAD as usize;
 pub const P_PID: usize = general::P_PID as usize;
 pub const WEXITED: usize = general::WEXITED as usize;
+pub const WSTOPPED: usize = general::WSTOPPED as usize;
+pub const WNOHANG: usize = general::WNOHANG as usize;
+pub const WNOWAIT: usize = general::WNOWAIT as usize;
+pub const WCLONE: usize = general::__WCLONE as usize;
+pub const WALL: usize = general::__WALL as usize;
 
 // `getrlimit(2)`.
 pub const RLIMIT_STACK: usize = general::RLIMIT_STACK as usize;

@@ -71,6 +71,14 @@ pub fn has_ended(tid: u32) -> bool {
     !exists(tid) || is_zombie(tid)
 }
 
+/// Whether all threads of process `pid` are known to have ended.
+pub fn has_process_ended(pid: u32) -> bool {
+    /// The position of `num_threads` among the fields after the name.
+    const THREADS: usize = 17;
+    let is_alone = |fields: &[u8]| fields.split(|&byte| byte == b' ').nth(THREADS) == Some(b"1");
+    !exists(pid) || is_zombie(pid) && is_alone(stat_fields(ALL, pid, &mut [0; _]))
+}
+
 /// Whether `/proc` shows that thread `tid` of any process has ended.
 pub fn is_zombie(tid: u32) -> bool {
     state(ALL, tid).is_some_and(is_over)
@@ -140,6 +148,11 @@ const ALL: &[u8] = b"/proc/";
 
 /// The state letter in `<folder><tid>/stat`.
 fn state(folder: &[u8], tid: u32) -> Option<u8> {
+    stat_fields(folder, tid, &mut [0; _]).first().copied()
+}
+
+/// The first fields after the name in that file. The text is empty after an error.
+fn stat_fields<'a>(folder: &[u8], tid: u32, buffer: &'a mut [u8; 256]) -> &'a [u8] {
     const DIGITS: usize = 10;
     let mut path = [0; OWN.len() + DIGITS + b"/stat\0".len()];
     let mut end = 0;
@@ -147,11 +160,10 @@ fn state(folder: &[u8], tid: u32) -> Option<u8> {
         path[end..][..part.len()].copy_from_slice(part);
         end += part.len();
     }
-    let mut buffer = [0u8; 256];
-    let text = read_start(&path[..end], &mut buffer);
+    let text = read_start(&path[..end], buffer);
     // `tid (name) state …`; the name may hold brackets, the fields after it don't.
     let name_end = text.iter().rposition(|&b| b == b')');
-    name_end.and_then(|at| text.get(at + 2)).copied()
+    name_end.and_then(|at| text.get(at + 2..)).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! The work runs in a short-lived helper process that shares the caller's memory and has a copy of its descriptor
 //! table. The helper makes room in that copy, so the program loses no descriptor and its limit stays as it is.
 
+use crate::linux::constants::WCLONE;
 use crate::linux::constants::neg_errno::EMFILE;
 use crate::linux::syscall::number::{CLONE, EVENTFD2, EXIT, WAIT4};
 use crate::linux::syscall::{self, syscall6};
@@ -28,7 +29,6 @@ pub fn run<R>(task: impl FnOnce() -> R) -> Option<R> {
 }
 
 fn in_helper<R>(task: impl FnOnce() -> R) -> Option<R> {
-    const WAIT_FOR_CLONE: usize = 0x8000_0000;
     let (mut task, mut result) = (Some(task), None);
     let mut body = || {
         let limit = u32::try_from(syscall::descriptor_limit()).unwrap_or(u32::MAX);
@@ -40,7 +40,7 @@ fn in_helper<R>(task: impl FnOnce() -> R) -> Option<R> {
     let helper = clone_and_call(&mut body);
     if helper > 0 {
         // SAFETY: the call is given no pointers.
-        unsafe { syscall6(WAIT4, helper as usize, 0, WAIT_FOR_CLONE, 0, 0, 0) };
+        unsafe { syscall6(WAIT4, helper as usize, 0, WCLONE, 0, 0, 0) };
     }
     syscall::set_signal_mask(mask);
     result

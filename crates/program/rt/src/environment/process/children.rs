@@ -12,7 +12,7 @@ use crate::gate::replay;
 use crate::scheduler;
 use crate::state::control;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use relive_sys::linux::constants::{self, CLD_EXITED, P_PID, SIGSYS, WEXITED, neg_errno};
+use relive_sys::linux::constants::{self, CLD_EXITED, P_PID, SIGSYS, WEXITED, WNOHANG, WNOWAIT, neg_errno};
 use relive_sys::linux::procfs;
 use relive_sys::linux::syscall::number::{KILL, WAIT4, WAITID};
 use relive_sys::linux::syscall::{self, syscall6};
@@ -23,8 +23,6 @@ use relive_trace::layout::{self, NONE};
 use relive_trace::plan::role;
 
 const PAUSE_MS: u32 = 1;
-const WNOHANG: usize = 1;
-const WNOWAIT: usize = 0x100_0000;
 const CLD_STOPPED: u32 = 5;
 const CLD_CONTINUED: u32 = 6;
 const SIGKILL: usize = constants::SIGKILL as usize;
@@ -225,7 +223,7 @@ fn copy_of(live_pid: u32) -> Option<u32> {
 fn has_ended(live_pid: u32) -> bool {
     match wait_info(live_pid, WEXITED | WNOHANG | WNOWAIT) {
         Ok(info) => info[0] != 0,
-        Err(_) => copy_of(live_pid).is_none_or(procfs::has_ended),
+        Err(_) => copy_of(live_pid).is_none_or(procfs::has_process_ended),
     }
 }
 

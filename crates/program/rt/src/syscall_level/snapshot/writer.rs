@@ -10,15 +10,13 @@ use crate::syscall_level::is_replay;
 use core::sync::atomic::Ordering::{Relaxed, SeqCst};
 use core::sync::atomic::{AtomicBool, AtomicU32};
 use relive_sys::linux::constants::neg_errno::EINTR;
+use relive_sys::linux::constants::{WALL, WCLONE};
 use relive_sys::linux::syscall::number::{
     CLONE, CLOSE_RANGE, EXECVE, EXECVEAT, SETNS, SETPGID, UNSHARE, WAIT4, WAITID,
 };
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::flight::Obstacle;
 
-/// `__WCLONE` and `__WALL`.
-const WCLONE: usize = 1 << 31;
-const WALL: usize = 1 << 30;
 /// How often the process checks that its fork lives, until that has closed the descriptors.
 const FORK_POLL_MS: u32 = 20;
 

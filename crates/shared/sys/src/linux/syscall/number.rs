@@ -74,6 +74,7 @@ pub const FCHMOD: usize = general::__NR_fchmod as usize;
 pub const GETTIMEOFDAY: usize = general::__NR_gettimeofday as usize;
 pub const GETRLIMIT: usize = general::__NR_getrlimit as usize;
 pub const GETRUSAGE: usize = general::__NR_getrusage as usize;
+pub const PTRACE: usize = general::__NR_ptrace as usize;
 pub const GETUID: usize = general::__NR_getuid as usize;
 pub const GETEUID: usize = general::__NR_geteuid as usize;
 pub const GETEGID: usize = general::__NR_getegid as usize;
