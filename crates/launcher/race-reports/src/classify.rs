@@ -132,6 +132,7 @@ pub struct Classifier<'a> {
     modules: Vec<Module>,
     options: &'a Options,
     known: RefCell<HashMap<u64, Class>>,
+    load_uses: RefCell<HashMap<u64, LoadUse>>,
 }
 
 impl<'a> Classifier<'a> {
@@ -144,7 +145,7 @@ impl<'a> Classifier<'a> {
     pub(crate) fn of_whole(modules: &[RawModule], options: &'a Options) -> Self {
         let symbols = Symbols::with_cache(modules, &options.debug_roots, &options.relocated, &options.debug_cache);
         let modules = modules.iter().map(|raw| Module { raw: raw.clone(), file: OnceCell::new() }).collect();
-        Self { symbols, modules, options, known: RefCell::default() }
+        Self { symbols, modules, options, known: RefCell::default(), load_uses: RefCell::default() }
     }
 
     /// Classifies the instruction at `address` in the process. The user's annotations are not applied.
@@ -155,6 +156,10 @@ impl<'a> Classifier<'a> {
     /// What the code does with the value that the instruction at `address` loads. Only Rust is taken to synchronise:
     /// C and C++ have the same instructions for `volatile` variables, which race.
     pub(crate) fn load_use(&self, address: u64) -> LoadUse {
+        *self.load_uses.borrow_mut().entry(address).or_insert_with(|| self.follow_load(address))
+    }
+
+    fn follow_load(&self, address: u64) -> LoadUse {
         let Some((load, _)) = self.decode(address) else { return LoadUse::Control };
         let bias = address.wrapping_sub(load.ip());
         match loads::use_of(&load, &|ip| Some(self.decode(ip.wrapping_add(bias))?.0)) {
