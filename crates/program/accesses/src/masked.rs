@@ -1,7 +1,8 @@
 //! Emits the inline check before a masked vector access. The mask is converted to a bitmap of bytes at run time, which
 //! is then checked like the bytes of a group.
 //!
-//! libc copies and compares small buffers with such instructions, so a clean call would be too slow.
+//! libc copies and compares small buffers with such instructions, and video codecs gather rows of pixels with masked
+//! broadcasts, so a clean call would be too slow.
 
 use crate::check::byte_of;
 use crate::classify::MemoryOperand;
@@ -16,9 +17,11 @@ const CHECKED: u8 = 57;
 
 /// Whether this module can check the access inline.
 pub(crate) fn supports(what: Descriptor) -> bool {
-    matches!(what.class, Class::Masked | Class::MaskedBySigns)
-        && matches!(what.element, 1 | 2 | 4 | 8)
-        && what.kind != Kind::Locked
+    match what.class {
+        Class::Masked | Class::MaskedBySigns => matches!(what.element, 1 | 2 | 4 | 8) && what.kind != Kind::Locked,
+        Class::Broadcast => true,
+        _ => false,
+    }
 }
 
 /// Emits the check.
@@ -35,7 +38,7 @@ pub(crate) fn insert(bits: BmiLevel, insert: &mut Inserter<'_, '_>, operand: &Me
     let what = operand.what;
     let code = insert.code();
     span_of(code, span, shadow, what);
-    let extent = what.element * what.lanes;
+    let extent = if what.class == Class::Broadcast { what.element } else { what.element * what.lanes };
     if extent > CHECKED {
         code.test_with(span, span);
     } else {
@@ -61,15 +64,19 @@ pub(crate) fn insert(bits: BmiLevel, insert: &mut Inserter<'_, '_>, operand: &Me
 /// Emits code that sets `span` to the bitmap of accessed bytes, starting at the address. Changes flags.
 fn span_of(code: &mut Assembler<'_>, span: Gpr, other: Gpr, what: Descriptor) {
     match what.class {
-        Class::Masked => code.from_mask(span, what.register, what.lanes > 16),
-        _ => code.from_signs(span, what.register, what.element),
+        Class::MaskedBySigns => code.from_signs(span, what.register, what.element),
+        _ => code.from_mask(span, what.register, what.lanes > 16),
     }
     // The mask may have bits beyond the last element.
     if what.lanes < 64 {
         code.constant(other, ones(what.lanes.into()));
         code.and_with(span, other);
     }
-    if what.element > 1 {
+    if what.class == Class::Broadcast {
+        code.fill_unless_zero(span);
+        code.constant(other, ones(what.element.into()));
+        code.and_with(span, other);
+    } else if what.element > 1 {
         let which = what.element.trailing_zeros() as usize - 1;
         code.deposit(span, span, tool(word::ELEMENTS + which));
         code.multiply_by(span, ones(what.element.into()) as i32);

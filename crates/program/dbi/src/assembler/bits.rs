@@ -126,6 +126,12 @@ impl Assembler<'_> {
         self.with_registers(true, &[0xF7], Gpr::numbered(3), register);
     }
 
+    /// `neg register` and `sbb register, register`: sets all bits if any is set.
+    pub fn fill_unless_zero(&mut self, register: Gpr) {
+        self.negate(register);
+        self.with_registers(true, &[0x1B], register, register);
+    }
+
     /// `or [to], from`, 64 bits. Changes flags.
     pub fn or_to(&mut self, to: Operand, from: Gpr) {
         self.with_memory(true, &[0x09], from.number(), to);
