@@ -5,7 +5,7 @@ use super::{HuntArgs, with_spinner};
 use crate::{embedded, message, open, output};
 use anyhow::{Context, Result, bail};
 use relive_hunt::again::{Explained, Reach, ending, make_recipe};
-use relive_hunt::recipe::{Rate, Recipe};
+use relive_hunt::recipe::Recipe;
 use relive_hunt::{Failure, Summary};
 use relive_store::RECIPE;
 use relive_store::unpack::is_packed;
@@ -29,18 +29,20 @@ pub(super) fn load(named: &Path, options: &HuntArgs) -> Result<Recipe> {
     Ok(recipe)
 }
 
-/// Makes the recipe, and returns its path for `--json`. Without one the explanation still stands.
-pub(super) fn save(explained: Explained<'_>, limit: Limit, options: &HuntArgs) -> Option<String> {
-    let path = explained.trace.join(RECIPE);
-    let make = || -> Result<Rate> {
+/// Makes the recipe, and saves it in the trace.
+pub(super) fn save(explained: Explained<'_>, limit: Limit, options: &HuntArgs) -> Result<()> {
+    let make = || -> Result<()> {
         let recipe = make_recipe(explained, &embedded::runtime()?, limit.0)?;
-        recipe.write(&path)?;
-        Ok(recipe.old_build)
+        Ok(recipe.write(&explained.trace.join(RECIPE))?)
     };
-    let made = with_spinner("trying a recipe for --again", options.quiet, || limit.within(make));
-    made.inspect_err(|error| message::say(format_args!("there is no recipe for --again: {error:#}"))).ok()?;
-    message::say(format_args!("to check a fix: {}", super::summary::next_hunt(options, Some(explained.trace))));
-    Some(path.to_string_lossy().into_owned())
+    with_spinner("trying a recipe for --again", options.quiet, || limit.within(make))
+}
+
+/// Says whether `trace` has got a recipe, and returns its path for `--json`. Without one the explanation still stands.
+pub(super) fn report_saved(saved: Result<()>, trace: &Path, options: &HuntArgs) -> Option<String> {
+    saved.inspect_err(|error| message::say(format_args!("there is no recipe for --again: {error:#}"))).ok()?;
+    message::say(format_args!("to check a fix: {}", super::summary::next_hunt(options, Some(trace))));
+    Some(trace.join(RECIPE).to_string_lossy().into_owned())
 }
 
 /// Whether a hunt without a failure has tested anything.

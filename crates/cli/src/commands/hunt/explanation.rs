@@ -24,14 +24,8 @@ pub(super) struct Attempt {
     pub(super) has_passed: bool,
 }
 
-/// Prints the report on the trace in `folder`, and returns it as JSON, with the steps that it has shown.
-pub(super) fn show(
-    attempt: &Attempt,
-    failure: Failure,
-    folder: &Path,
-    limit: Limit,
-    quiet: bool,
-) -> (Value, Option<Comparison>) {
+/// Prints what the failure in `folder` needs, and returns that as JSON, with the steps that it has shown.
+pub(super) fn show(attempt: &Attempt, folder: &Path, limit: Limit) -> (Value, Option<Comparison>) {
     let &Attempt { ref shrunk, runs, has_passed } = attempt;
     let (verdict, sentence) = match shrunk {
         Shrunk::Pair(pair) if pair.needs_buffering => {
@@ -81,12 +75,6 @@ pub(super) fn show(
     }
     if let Shrunk::Decided(decided) = shrunk {
         report["decider"] = decided::show(&decided.decider, folder, limit);
-    }
-    if !matches!(shrunk, Shrunk::Interrupted(_)) {
-        report["cause"] = show_cause(failure, folder, limit, quiet);
-    }
-    if shrunk.runs().is_some() {
-        message::say(format_args!("the passing run: {}", output::command([folder.join(PASSING).as_os_str()])));
     }
     (report, comparison)
 }

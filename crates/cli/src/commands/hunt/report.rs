@@ -156,10 +156,18 @@ fn show_why(why: &Why, catch: Catch<'_>, trace: &Path, limit: Limit, options: &H
         Why::Schedule(attempt) => attempt,
         Why::Matches(attempt) => return attempt.show(found.failure, trace, limit, options.quiet),
     };
-    let (mut report, comparison) = explanation::show(attempt, found.failure, trace, limit, options.quiet);
+    let (mut report, comparison) = explanation::show(attempt, trace, limit);
     let shrunk = &attempt.shrunk;
     let explained = Explained { options: settings, summary, found, shrunk, comparison: comparison.as_ref(), trace };
-    report["recipe"] = shrunk.runs().and_then(|_| again::save(explained, limit, options)).into();
+    // The recipe gets the remaining time first, because `relive why` can still find the cause after the hunt.
+    let saved = shrunk.runs().map(|_| again::save(explained, limit, options));
+    if !matches!(shrunk, Shrunk::Interrupted(_)) {
+        report["cause"] = explanation::show_cause(found.failure, trace, limit, options.quiet);
+    }
+    if shrunk.runs().is_some() {
+        message::say(format_args!("the passing run: {}", output::command([trace.join(PASSING).as_os_str()])));
+    }
+    report["recipe"] = saved.and_then(|saved| again::report_saved(saved, trace, options)).into();
     report
 }
 
