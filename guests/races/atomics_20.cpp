@@ -138,6 +138,8 @@ int main(int argc, char **argv)
         {"waiting", notifier, waiter},
         {"wide", wide_storer, wide_loader},
     };
+    // libatomic asks for the processor's features at its first call. In the threads, that would order them.
+    wide.store(wide.load());
     run_chosen(cases);
     return 0;
 }

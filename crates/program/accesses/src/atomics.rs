@@ -5,7 +5,7 @@
 //! are set costs no more than before. The sink logs the accesses that it is passed ([`Segment::log_atomic`]).
 
 use crate::check::{self, CheckedBytes};
-use crate::classify::{MemoryOperand, memory_operands};
+use crate::classify::{MemoryOperand, is_aligned, memory_operands};
 use crate::descriptor::Kind;
 use crate::layout::{WINDOW_BITS, ones, tool, word};
 use crate::routines::Routine;
@@ -108,8 +108,13 @@ impl<S: Sink> Accesses<'_, S> {
         self.sink.variables()?;
         let mut operands = memory_operands(site);
         let operand = operands.next()?;
-        let is_scalar = matches!(operand.plain_bytes()?, 1 | 2 | 4 | 8) || site.is_locked();
-        if !is_scalar || operands.next().is_some() || site.flow() != Flow::Next || is_fence(site) {
+        let is_indivisible = match operand.plain_bytes()? {
+            1 | 2 | 4 | 8 => true,
+            // Processors with AVX promise that for an aligned vector, and libatomic relies on it.
+            16 => site.is_locked() || is_aligned(site.instruction()),
+            _ => false,
+        };
+        if !is_indivisible || operands.next().is_some() || site.flow() != Flow::Next || is_fence(site) {
             return None;
         }
         match self.sink.atomicity(site.ip(), operand.what.kind) {

@@ -87,7 +87,7 @@ impl Instructions {
     }
 
     #[inline]
-    pub(super) fn meaning(&self, ip: u64) -> Meaning {
+    pub(crate) fn meaning(&self, ip: u64) -> Meaning {
         match Meaning::unpack(self.recent[ip as usize % RECENT_SLOTS].load(Relaxed)) {
             (instruction, meaning) if instruction == ip => meaning,
             _ => self.look_up(ip),

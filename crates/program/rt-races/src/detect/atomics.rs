@@ -23,6 +23,11 @@ fn bytes_of(access: &AtomicAccess) -> Range<u64> {
     access.address..access.address.saturating_add(access.bytes.into())
 }
 
+/// Whether the access copies a vector. Compilers do that with any two neighbouring members, and no hand-made lock relies on it.
+fn is_vector_copy(atomics: &Atomics, access: &AtomicAccess) -> bool {
+    access.bytes == 16 && access.kind != Kind::Locked && atomics.instructions.meaning(access.ip) != Meaning::Ordering
+}
+
 impl Detector {
     /// Handles an access of `thread` that may synchronise, before it executes.
     #[inline]
@@ -35,7 +40,7 @@ impl Detector {
         if single_threaded::has_one_thread() || self.openmp.is_inside(me) {
             return;
         }
-        if !access.is_declared && !atomics.variables.overlaps(&range) {
+        if !access.is_declared && (!atomics.variables.overlaps(&range) || is_vector_copy(atomics, access)) {
             return self.log(access, access.kind);
         }
         if self.pass == Pass::Identify {
