@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 /// Each visit whose line is looked up costs a replay. The first few are looked up in any case.
 const LOOKUPS_MIN: usize = 4;
 const LOOKUPS_MAX: usize = 64;
-const LOOKUP_TIME: Duration = Duration::from_secs(30);
+/// A replay of pytest takes seconds, and without the line no run can be aimed.
+const LOOKUP_TIME: Duration = Duration::from_mins(3);
 /// This many visits near one without a line are searched for one.
 const NEARBY_LOOKUPS: usize = 10;
 /// Another program, thread or activity counts as much as this distance among the visits.
