@@ -60,8 +60,8 @@ pub fn alive(pid: u32) -> bool {
     live_thread(pid).is_some()
 }
 
-/// Such a thread, and if possible the main one. If that has exited before the others, `/proc` shows the process as a zombie
-/// without memory.
+/// A thread of the process that has not ended, preferably its main thread. Once the main thread has exited, `/proc` shows
+/// the process as a zombie without memory.
 pub fn live_thread(pid: u32) -> Option<u32> {
     let lives = |&tid: &u32| parse_stat(&path(tid, "stat")).is_some_and(|state| !matches!(state.letter, 'Z' | 'X'));
     Some(pid).filter(lives).or_else(|| threads(pid)?.find(lives))
