@@ -24,6 +24,7 @@ mod report;
 mod rounds;
 mod sent;
 mod start;
+mod survey;
 mod text;
 mod value;
 mod visited;
@@ -49,6 +50,7 @@ pub use report::{Action, Chain, Computation, End, Explanation, Failure, Link, Op
 pub use sent::{Sent, follow_sent, outstanding};
 use std::cell::RefCell;
 use std::time::Instant;
+pub use survey::survey;
 pub use text::Detail;
 pub use visited::{Scene, scene_at};
 

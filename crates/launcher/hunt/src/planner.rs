@@ -195,6 +195,11 @@ impl Planner {
             ..plan
         };
         let changes = planned.map(|planned| planned.changes).or((is_plain && is_file_allowed()).then(Vec::new));
+        // The seed chooses the points that are visits, so the aimed runs can use only the numbers from a run with theirs.
+        let seed = match options.again {
+            Some(again) if is_plain && self.aimer.is_none() => again.recipe.seed,
+            _ => seed,
+        };
         RunPlan { run, files, seed, plan, timeout, script: &[], given: None, changes }
     }
 

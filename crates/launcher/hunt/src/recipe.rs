@@ -198,6 +198,10 @@ impl Place {
             && self.text == other.text
             && (self.text.is_some() || self.offset == other.offset)
     }
+
+    pub(crate) fn is_same_function(&self, other: &Self) -> bool {
+        self.function == other.function && self.file == other.file
+    }
 }
 
 impl fmt::Display for Place {

@@ -137,7 +137,7 @@ impl Kind {
 }
 
 /// How a replay of the same run finds a visit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Location {
     /// The index of the process.
     pub process: u32,

@@ -1,6 +1,6 @@
 //! Describes a stall or a variation for a recipe, and plans it again at the same visit of another build.
 
-use super::visits::{Visits, is_alike};
+use super::visits::{Visits, is_alike, place_of};
 use super::{Again, Aimed, Aimer, Reach, Run};
 use crate::recipe::{Effect, Further, Stall};
 use crate::stalls::periodic_threads;
@@ -22,6 +22,8 @@ const SECOND_NS: u64 = 1100 * MILLISECOND;
 const LIKELIEST: usize = 4;
 /// A neighbour is at most this many visits of the same thread away.
 const NEIGHBOURS: usize = 6;
+/// The numbers of misses after which the targets are found anew. The runs in between may have begun with the old ones.
+const AIMS_ANEW_AFTER: [u64; 3] = [1, 8, 16];
 
 /// Describes what a failed run has `made`, by the same visit of a `plain` run. Returns the program's name too.
 pub(super) fn describe(made: &[Made], effect: Effect, plain: Run<'_>, runtime: &Runtime) -> Option<(String, Stall)> {
@@ -32,6 +34,20 @@ pub(super) fn describe(made: &[Made], effect: Effect, plain: Run<'_>, runtime: &
         kind(with_margin(made.visit.length_ns()))
     };
     Some((program, Stall { at, near, effect, then: later.iter().map(further).collect() }))
+}
+
+/// The visits that may be that of `recipe`, the likeliest first, and where that is now.
+fn find_targets(recipe: &Stall, program: &str, visits: &Visits<'_>) -> (Vec<Visit>, String) {
+    let is_variation = matches!(recipe.effect, Effect::ShortRead(_) | Effect::OrderOfEntries(_));
+    let on_line = visits.on_line(program, &recipe.at, |visit| !is_variation && is_alike(&Visit::default(), visit));
+    on_line.unwrap_or_else(|| {
+        let mut targets = visits.like(program, &recipe.at);
+        let place = printable(format!("{program} {}", recipe.at.activity));
+        let near = recipe.near.as_ref().and_then(|near| visits.on_line(program, near, |_| true));
+        let Some((found, line)) = near else { return (targets, place) };
+        targets.truncate(if found.is_empty() { 0 } else { LIKELIEST });
+        (targets, format!("{place}, near {line}"))
+    })
 }
 
 /// In milliseconds. `--why` has cut the stall to the least that will do, which is too little on a busier machine.
@@ -69,7 +85,9 @@ impl Sleeps {
 #[derive(Debug)]
 pub(super) struct Staller {
     recipe: Stall,
-    /// The visits of the plain run.
+    program: String,
+    runtime: Runtime,
+    /// The visits of the run in which the targets were found.
     visits: Vec<Visit>,
     /// Those that may be the recipe's, the likeliest first, and where that is.
     targets: Vec<Visit>,
@@ -78,34 +96,53 @@ pub(super) struct Staller {
     turns: usize,
     reached: u64,
     runs: u64,
+    /// The runs that have passed before the first one got there.
+    misses: u64,
     max_stall_ns: u64,
     random: Rng,
 }
 
 impl Staller {
     pub(super) fn new(recipe: Stall, plain: Run<'_>, again: Again<'_>, options: &HuntOptions<'_>) -> Self {
-        let program = &again.recipe.program;
-        let is_variation = matches!(recipe.effect, Effect::ShortRead(_) | Effect::OrderOfEntries(_));
-        let visits = Visits::of(plain, again.runtime);
-        let on_line = visits.on_line(program, &recipe.at, |visit| !is_variation && is_alike(&Visit::default(), visit));
-        let (targets, place) = on_line.unwrap_or_else(|| {
-            let mut targets = visits.like(program, &recipe.at);
-            let place = printable(format!("{program} {}", recipe.at.activity));
-            let near = recipe.near.as_ref().and_then(|near| visits.on_line(program, near, |_| true));
-            let Some((found, line)) = near else { return (targets, place) };
-            targets.truncate(if found.is_empty() { 0 } else { LIKELIEST });
-            (targets, format!("{place}, near {line}"))
-        });
+        let program = again.recipe.program.clone();
+        let (targets, place) = find_targets(&recipe, &program, &Visits::of(plain, again.runtime));
         Self {
             recipe,
+            program,
+            runtime: again.runtime.clone(),
             visits: plain.visits.to_vec(),
             targets,
             place,
             turns: 0,
             reached: 0,
             runs: 0,
+            misses: 0,
             max_stall_ns: options.max_stall.as_nanos() as u64,
             random: Rng::with_seed(options.seed),
+        }
+    }
+
+    /// Whether `run` was held up at a target. In an interpreter, the same number may count another line's visit in this run,
+    /// so a replay checks the first success.
+    fn has_reached(&self, run: Run<'_>) -> bool {
+        let Some(changed) = run.visits.iter().find(|visit| visit.change == Some(0)) else { return false };
+        let is_target = self.targets.iter().any(|it| (it.place, it.number) == (changed.place, changed.number));
+        match &self.recipe.at.place {
+            Some(wanted) if is_target && self.reached == 0 => place_of(run, &self.runtime, changed)
+                .is_some_and(|now| wanted.is_same_line(&now) || wanted.is_same_function(&now)),
+            _ => is_target,
+        }
+    }
+
+    /// Takes the targets from a later run. The first one after an edit often does more, such as filling a cache.
+    fn aim_anew(&mut self, run: Run<'_>) {
+        let (targets, place) = find_targets(&self.recipe, &self.program, &Visits::of(run, &self.runtime));
+        log::debug!("{} aimed runs have missed their visit; the last has {} targets", self.misses, targets.len());
+        if !targets.is_empty() {
+            self.visits = run.visits.to_vec();
+            self.targets = targets;
+            self.place = place;
+            self.turns = 0;
         }
     }
 
@@ -159,9 +196,14 @@ impl Aimer for Staller {
     }
 
     fn learn(&mut self, run: Run<'_>) {
-        let is_target =
-            |visit: &Visit| self.targets.iter().any(|it| (it.place, it.number) == (visit.place, visit.number));
-        self.reached += u64::from(run.visits.iter().any(|visit| visit.change == Some(0) && is_target(visit)));
+        if self.has_reached(run) {
+            self.reached += 1;
+        } else if self.reached == 0 {
+            self.misses += 1;
+            if AIMS_ANEW_AFTER.contains(&self.misses) {
+                self.aim_anew(run);
+            }
+        }
     }
 
     fn reach(&self) -> Vec<Reach> {

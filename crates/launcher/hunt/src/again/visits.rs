@@ -3,20 +3,23 @@
 use super::{Run, moved, program_of};
 use crate::recipe::{NamedVisit, Place};
 use crate::report::call_name;
-use relive_analyses::why::scene_at;
+use relive_analyses::why::{scene_at, survey};
 use relive_debuginfo::frames::{VirtualMachine, is_system};
 use relive_processes::launch::Runtime;
 use relive_processes::launch::signals::is_asked_to_end;
 use relive_trace::recording::Recording;
-use relive_trace::stalls::{Kind, Visit};
-use std::collections::HashMap;
+use relive_trace::stalls::{Kind, Location, Visit};
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 /// Each visit whose line is looked up costs a replay. The first few are looked up in any case.
 const LOOKUPS_MIN: usize = 4;
 const LOOKUPS_MAX: usize = 64;
 /// A replay of pytest takes seconds, and without the line no run can be aimed.
-const LOOKUP_TIME: Duration = Duration::from_mins(3);
+const LOOKUP_TIME: Duration = Duration::from_mins(1);
+/// If the likeliest visit has another line, replays estimate those of this many, for at most this long.
+const SURVEYED_MAX: usize = 8192;
+const SURVEY_TIME: Duration = Duration::from_mins(1);
 /// This many visits near one without a line are searched for one.
 const NEARBY_LOOKUPS: usize = 10;
 /// Another program, thread or activity counts as much as this distance among the visits.
@@ -50,7 +53,7 @@ pub(super) fn is_alike(model: &Visit, visit: &Visit) -> bool {
 }
 
 /// The user's line at a visit of `run`.
-fn place_of(run: Run<'_>, runtime: &Runtime, visit: &Visit) -> Option<Place> {
+pub(super) fn place_of(run: Run<'_>, runtime: &Runtime, visit: &Visit) -> Option<Place> {
     let frame = scene_at(run.replayer(runtime)?, &visit.location).ok()?.site.place;
     if frame.line.is_none() || is_system(&frame) || VirtualMachine::has(&frame) { None } else { Place::of(&frame) }
 }
@@ -144,6 +147,33 @@ impl<'a> Visits<'a> {
         ranked.iter().map(|it| it.visit).collect()
     }
 
+    /// Moves those of `ranked` to the front that seem to be on the line of `place`, and then those in its function. An edit
+    /// elsewhere can add thousands of visits before them.
+    fn surveyed<'b>(&self, mut ranked: Vec<&'b Named>, place: &Place) -> Vec<&'b Named> {
+        let deadline = Instant::now() + SURVEY_TIME;
+        let replay_of = |it: &Location| (it.process, if it.ticket.is_some() { None } else { Some(it.call) });
+        let mut left: Vec<Location> = ranked.iter().take(SURVEYED_MAX).map(|it| it.visit.location).collect();
+        let mut on_line = HashSet::new();
+        let mut in_function = HashSet::new();
+        while let Some(replay) = left.first().map(replay_of)
+            && on_line.is_empty()
+            && Instant::now() < deadline
+            && !is_asked_to_end()
+            && let Some(replayer) = self.run.replayer(self.runtime)
+        {
+            let mut locations: Vec<Location> = left.extract_if(.., |it| replay_of(it) == replay).collect();
+            locations.sort_by_key(|it| (it.ticket, it.count));
+            let result = survey(replayer, &locations, deadline, &mut |index, frame| match Place::of(&frame) {
+                Some(now) if place.is_same_line(&now) => _ = on_line.insert(locations[index]),
+                Some(now) if place.is_same_function(&now) => _ = in_function.insert(locations[index]),
+                _ => {}
+            });
+            log::debug!("{} of {} visits seem to be on the line: {result:?}", on_line.len(), locations.len());
+        }
+        ranked.sort_by_cached_key(|it| [&on_line, &in_function].map(|found| !found.contains(&it.visit.location)));
+        ranked
+    }
+
     /// A visit on the line of `wanted`, or else those in its function, and a description. `None` if it has no line. Besides
     /// visits with the same activity, those count that `may_stand_in`.
     pub(super) fn on_line(
@@ -156,10 +186,12 @@ impl<'a> Visits<'a> {
         let mut ranked = self.ranked(program, wanted);
         ranked.retain(|it| it.name.activity == wanted.activity || may_stand_in(&it.visit));
         let mut in_function = Vec::new();
-        for (&visit, name) in self.with_lines(ranked) {
+        let others = ranked.split_off(ranked.len().min(1));
+        let others = std::iter::once_with(|| self.with_lines(self.surveyed(others, place))).flatten();
+        for (&visit, name) in self.with_lines(ranked).chain(others) {
             match name.place {
                 Some(now) if place.is_same_line(&now) => return Some((vec![visit], moved(place, Some(&now)))),
-                Some(now) if now.function == place.function && now.file == place.file => in_function.push(visit),
+                Some(now) if place.is_same_function(&now) => in_function.push(visit),
                 _ => {}
             }
         }

@@ -151,3 +151,17 @@ fn a_stall_is_found_again_in_an_edited_script() {
     expect(&sandbox, "found /usr/bin/python3 waits.py stamp", 66);
     expect(&sandbox, "found -n 4 /usr/bin/python3 waits.py stamp fixed", 0);
 }
+
+#[test(full)]
+fn a_stall_is_found_behind_many_new_visits_and_after_a_first_run_with_more() {
+    needs::PYTHON.require();
+    let sandbox = Sandbox::new();
+    fs::write(sandbox.path("waits.py"), source("timing/waits.py")).unwrap();
+    assert!(has_recipe(&sandbox, "/usr/bin/python3 waits.py stamp"));
+    // The interpreter makes these readings from the same code as the test's.
+    let readings = "import os, time\nfor _ in range(90 if os.path.exists('compiled') else 100): time.time_ns()";
+    fs::write(sandbox.path("waits.py"), format!("{readings}\nopen('compiled', 'w')\n{}", source("timing/waits.py")))
+        .unwrap();
+    let result = expect(&sandbox, "found -n 4 -j 1 /usr/bin/python3 waits.py stamp fixed", 0);
+    assert!(result["again"]["places"][0]["place"].as_str().unwrap().starts_with("test_stamp()"), "{result}");
+}
