@@ -153,6 +153,24 @@ impl<'a> Classifier<'a> {
         self.known.borrow_mut().entry(address).or_insert_with(|| self.look_up(address)).clone()
     }
 
+    /// Classifies the call of libatomic whose last byte is at `address`. [`Self::lacking`] then knows that address too.
+    pub fn classify_call(&self, address: u64) -> Class {
+        let class = self.look_up_call(address).unwrap_or(Class::Ordering);
+        self.known.borrow_mut().insert(address, class.clone());
+        class
+    }
+
+    fn look_up_call(&self, address: u64) -> Option<Class> {
+        let frames = self.symbols.positions(address);
+        let own = frames.iter().position(|frame| !is_library(frame))?;
+        let unit = self.symbols.unit(address)?;
+        if own > 0 && !takes_order(&frames[own - 1]) || unit.language == Language::Other {
+            return None;
+        }
+        let (_, binary) = self.open(self.module_at(address)?)?;
+        Some(self.by_source(binary, &unit, &frames[own], Shape::Locked, true))
+    }
+
     /// What the code does with the value that the instruction at `address` loads. Only Rust is taken to synchronise:
     /// C and C++ have the same instructions for `volatile` variables, which race.
     pub(crate) fn load_use(&self, address: u64) -> LoadUse {
@@ -176,7 +194,7 @@ impl<'a> Classifier<'a> {
     /// What is missing to classify the instruction at `address`, if anything.
     pub fn lacking(&self, address: u64) -> Option<Lacking> {
         let why = self.classify(address).lacks()?.clone();
-        let module = self.modules.iter().find(|module| (module.raw.start..module.raw.end).contains(&address))?;
+        let module = self.module_at(address)?;
         Some(Lacking { why, is_of_system: is_system_library(module.raw.path()) })
     }
 
@@ -187,13 +205,17 @@ impl<'a> Classifier<'a> {
         self.options.sources.line(&self.open(module)?.1, &unit, frame)
     }
 
+    fn module_at(&self, address: u64) -> Option<&Module> {
+        self.modules.iter().find(|module| (module.raw.start..module.raw.end).contains(&address))
+    }
+
     fn open<'m>(&self, module: &'m Module) -> Option<&'m (CodeFile, Binary)> {
         let path = current_path(&module.raw.file, &self.options.relocated);
         module.file.get_or_init(|| Some((CodeFile::open(path)?, self.options.sources.binary(path)?))).as_ref()
     }
 
     fn decode(&self, address: u64) -> Option<(Instruction, &Binary)> {
-        let module = self.modules.iter().find(|module| (module.raw.start..module.raw.end).contains(&address))?;
+        let module = self.module_at(address)?;
         let (code, binary) = self.open(module)?;
         Some((code.instruction(address.wrapping_sub(module.raw.bias))?, binary))
     }

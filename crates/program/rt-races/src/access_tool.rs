@@ -6,7 +6,7 @@ mod objects;
 mod observed;
 
 pub(crate) use objects::uses_object;
-pub(crate) use observed::{has_openmp, is_of_cxx_runtime, is_of_program, mapping_of_code};
+pub(crate) use observed::{has_openmp, is_of_cxx_runtime, is_of_libatomic, is_of_program, mapping_of_code};
 
 use crate::host::ObservedProcess;
 use crate::{AccessLog, Content, Touch, atomics};

@@ -49,6 +49,8 @@ pub(crate) struct Atomics {
     pub(crate) instructions: Instructions,
     /// The addresses of the variables that a plain read-modify-write has changed.
     pub(crate) updated: Lock<Table<(), u64>>,
+    /// For each thread, the meaning of its last call of libatomic.
+    libatomic_calls: Lock<Table<Meaning, u64>>,
     /// The variables that an earlier pass has found. They last for the whole run.
     lasting: Variables,
     /// Those on which threads wait in the kernel. Even relaxed accesses to them create edges.
@@ -85,6 +87,7 @@ pub(crate) fn begin() -> bool {
         bitmap: start.as_ptr().addr() as u64,
         instructions: Instructions::new(),
         updated: Lock::default(),
+        libatomic_calls: Lock::default(),
         lasting,
         futex_words,
         declared: records(word::DECLARED_ATOMIC).map(|record| record[1]).collect(),
@@ -141,10 +144,33 @@ impl Atomics {
         }
     }
 
+    /// Notes that thread `me` enters a function of libatomic, whose instructions serve all memory orders.
+    pub(crate) fn enter_libatomic(&self, me: u32, return_address: u64) {
+        if !access_tool::is_of_libatomic(return_address) {
+            let meaning = self.instructions.meaning_of_call(return_address);
+            self.libatomic_calls.lock().insert(me.into(), meaning);
+        }
+    }
+
+    /// Like [`Self::meaning`], for the access that thread `me` is making. In libatomic the call decides.
+    #[inline]
+    pub(crate) fn meaning_for(&self, me: u32, ip: u64, range: &Range<u64>) -> Meaning {
+        if !access_tool::is_of_libatomic(ip) {
+            return self.meaning(ip, range);
+        }
+        let of_call = self.libatomic_calls.lock().get(&u64::from(me)).copied();
+        self.taken_for(of_call.unwrap_or(Meaning::Ordering), ip, range)
+    }
+
     /// What the access of the instruction at `ip` to `range` is taken for. Never [`Meaning::Unsourced`].
     #[inline]
     pub(crate) fn meaning(&self, ip: u64, range: &Range<u64>) -> Meaning {
-        match self.instructions.meaning(ip) {
+        self.taken_for(self.instructions.meaning(ip), ip, range)
+    }
+
+    #[inline]
+    fn taken_for(&self, by_source: Meaning, ip: u64, range: &Range<u64>) -> Meaning {
+        match by_source {
             Meaning::Ordering => Meaning::Ordering,
             _ if self.futex_words.overlapping(range.clone()).next().is_some() => Meaning::Ordering,
             Meaning::Plain if self.declared.contains(&ip) => Meaning::Ordering,

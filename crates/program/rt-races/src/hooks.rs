@@ -1,5 +1,5 @@
-//! The instructions before which a thread enters the detector: the entry points of OpenMP's runtime and of other
-//! allocators, annotations, and `pthread_mutex_destroy`.
+//! The instructions before which a thread enters the detector: the entry points of OpenMP's runtime, of libatomic and
+//! of other allocators, annotations, and `pthread_mutex_destroy`.
 //!
 //! Functions are found in a file's symbol tables when the first of its code is translated. Return addresses and the
 //! functions that the runtime calls back are known only at run time. They are hooked then, which discards their
@@ -9,12 +9,12 @@
 
 use super::annotations::{self, Annotation};
 use super::openmp::{self, Function};
-use crate::{access_tool, allocators};
+use crate::{access_tool, allocators, atomics};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Range;
 use relive_dbi::{Context, read_own_memory};
-use relive_patch::analysis::functions::{File, each_function};
+use relive_patch::analysis::functions::{File, each_function, each_function_start};
 use relive_sys::image::real_symbol::next_default_symbol;
 use relive_sys::interpose::wrappers;
 use relive_sys::linux::signal::is_own_code;
@@ -27,6 +27,7 @@ pub(super) enum Entry {
     OpenMp(Function),
     Annotation(Annotation),
     DestroyMutex,
+    Libatomic,
     Allocator(allocators::Function),
 }
 
@@ -117,6 +118,12 @@ impl Table {
                     let function = str::from_utf8(name).ok().and_then(allocators::Function::named);
                     self.entries
                         .extend(place(code.start).map(|address| address as u64).zip(function.map(Entry::Allocator)));
+                });
+            }
+            // Its symbols name only the resolvers, which choose a function for the processor.
+            if access_tool::is_of_libatomic(mapping.start) && atomics::get().is_some() {
+                each_function_start(file.bytes(), |offset| {
+                    self.entries.extend(place(offset).map(|address| (address as u64, Entry::Libatomic)));
                 });
             }
             syscall::close(descriptor);

@@ -10,7 +10,9 @@ use relive_session::replay::Replayer;
 use relive_sources::Lacking;
 use relive_store::recorded_paths::RecordedPaths;
 use relive_store::source_facts;
-use relive_trace::races::queries::{ATOMIC_MOVES, CHUNK_BYTES, END, HEADER_WORDS, Meaning, NO_LINES, SOCKET};
+use relive_trace::races::queries::{
+    ATOMIC_CALL, ATOMIC_MOVES, CHUNK_BYTES, END, HEADER_WORDS, Meaning, NO_LINES, SOCKET,
+};
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -103,6 +105,7 @@ impl Answers<'_> {
         }
         let classes = match query {
             ATOMIC_MOVES => classifier.atomic_moves(&(address..address.saturating_add(CHUNK_BYTES))),
+            ATOMIC_CALL => vec![(address, classifier.classify_call(address))],
             _ => vec![(address, classifier.classify(address))],
         };
         let word = |(instruction, class): (u64, Class)| {

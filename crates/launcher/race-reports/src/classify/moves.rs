@@ -57,7 +57,7 @@ impl Classifier<'_> {
         if file.rsplit('.').next() == Some("rs") || is_library(&frame) {
             return Some(false);
         }
-        let module = self.modules.iter().find(|module| (module.raw.start..module.raw.end).contains(&address))?;
+        let module = self.module_at(address)?;
         let operation = self.options.sources.operation(&self.open(module)?.1, &*self.symbols.unit(address)?, &frame);
         Some(operation.ok()?.is_some())
     }

@@ -238,7 +238,7 @@ pub(super) fn is_observed(ip: u64) -> bool {
 pub(super) fn forget(range: &Range<u64>) {
     let mut known = KNOWN.lock();
     known.files.retain(|(file, _)| file.end <= range.start || range.end <= file.start);
-    if range.start < CXX_RUNTIME[1].load(Relaxed) && CXX_RUNTIME[0].load(Relaxed) < range.end {
+    if range.start < CXX_RUNTIME.code().end && CXX_RUNTIME.code().start < range.end {
         known.containers = None;
     }
     let pages = range.start >> PAGE_BITS..range.end.div_ceil(1 << PAGE_BITS);
@@ -257,13 +257,37 @@ pub(crate) fn is_of_program(ip: u64) -> bool {
     !is_own_code(ip as usize) && !STUB_AREA.contains(&(ip as usize)) && KNOWN.lock().counts(ip)
 }
 
-/// The start and end of libstdc++'s code.
-static CXX_RUNTIME: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
+/// Where a library has its code. Threads read that without the lock.
+struct Library {
+    name: &'static [u8],
+    start: AtomicU64,
+    end: AtomicU64,
+}
+
+impl Library {
+    const fn named(name: &'static [u8]) -> Self {
+        Self { name, start: AtomicU64::new(0), end: AtomicU64::new(0) }
+    }
+
+    #[inline]
+    fn code(&self) -> Range<u64> {
+        self.start.load(Relaxed)..self.end.load(Relaxed)
+    }
+}
+
+static CXX_RUNTIME: Library = Library::named(b"libstdc++");
+static LIBATOMIC: Library = Library::named(b"libatomic.so");
 
 /// True if `ip`, which has been translated, is in libstdc++.
 #[inline]
 pub(crate) fn is_of_cxx_runtime(ip: u64) -> bool {
-    (CXX_RUNTIME[0].load(Relaxed)..CXX_RUNTIME[1].load(Relaxed)).contains(&ip)
+    CXX_RUNTIME.code().contains(&ip)
+}
+
+/// True if `ip`, which has been translated, is in libatomic.
+#[inline]
+pub(crate) fn is_of_libatomic(ip: u64) -> bool {
+    LIBATOMIC.code().contains(&ip)
 }
 
 /// True if `ip` is in the code of an OpenMP runtime.
@@ -308,16 +332,18 @@ fn find(files: &[(Range<u64>, CodeOwner)], ip: u64) -> Option<CodeOwner> {
 
 fn read(files: &mut Vec<(Range<u64>, CodeOwner)>) {
     files.clear();
-    let mut cxx = 0..0;
+    let mut libraries = [(&CXX_RUNTIME, 0..0), (&LIBATOMIC, 0..0)];
     maps::each_file_of_code(|range, _, path| {
         let name = path.rsplit(|&b| b == b'/').next().unwrap_or(path);
         files.push((range.start as u64..range.end as u64, CodeOwner::of(name)));
-        if name.starts_with(b"libstdc++") {
-            cxx = if cxx.end == range.start { cxx.start..range.end } else { range };
+        if let Some((_, code)) = libraries.iter_mut().find(|(library, _)| name.starts_with(library.name)) {
+            *code = if code.end == range.start { code.start..range.end } else { range };
         }
     });
-    CXX_RUNTIME[0].store(cxx.start as u64, Relaxed);
-    CXX_RUNTIME[1].store(cxx.end as u64, Relaxed);
+    for (library, code) in libraries {
+        library.start.store(code.start as u64, Relaxed);
+        library.end.store(code.end as u64, Relaxed);
+    }
 }
 
 #[cfg(test)]

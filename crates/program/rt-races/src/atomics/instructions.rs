@@ -14,7 +14,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use relive_happens_before::Table;
 use relive_sys::linux::maps;
 use relive_sys::sync::lock::Lock;
-use relive_trace::races::queries::{ATOMIC_MOVES, CHUNK_BYTES, INSTRUCTION, Meaning};
+use relive_trace::races::queries::{ATOMIC_CALL, ATOMIC_MOVES, CHUNK_BYTES, INSTRUCTION, Meaning};
 
 /// A virtual machine has tens of thousands of instructions that touch its atomic variables.
 const RECENT_SLOTS: usize = 1 << 15;
@@ -88,17 +88,28 @@ impl Instructions {
 
     #[inline]
     pub(crate) fn meaning(&self, ip: u64) -> Meaning {
+        self.answer_to(INSTRUCTION, ip)
+    }
+
+    /// The meaning of the call of libatomic that returns to this address.
+    pub(super) fn meaning_of_call(&self, return_address: u64) -> Meaning {
+        // No instruction begins at the last byte of a call, so both kinds of answer can share the tables.
+        self.answer_to(ATOMIC_CALL, return_address.saturating_sub(1))
+    }
+
+    #[inline]
+    fn answer_to(&self, query: u64, ip: u64) -> Meaning {
         match Meaning::unpack(self.recent[ip as usize % RECENT_SLOTS].load(Relaxed)) {
             (instruction, meaning) if instruction == ip => meaning,
-            _ => self.look_up(ip),
+            _ => self.look_up(query, ip),
         }
     }
 
     #[cold]
-    fn look_up(&self, ip: u64) -> Meaning {
+    fn look_up(&self, query: u64, ip: u64) -> Meaning {
         let mut known = self.known.lock();
         let meaning = known.meanings.get(&ip).copied().unwrap_or_else(|| {
-            let answer = known.ask(INSTRUCTION, ip).and_then(|mut words| words.pop());
+            let answer = known.ask(query, ip).and_then(|mut words| words.pop());
             answer.map_or(Meaning::Ordering, |word| Meaning::unpack(word).1)
         });
         known.meanings.insert(ip, meaning);

@@ -47,7 +47,7 @@ impl Detector {
             atomics::acquire_pending(me, &self.clocks);
         }
         self.depend_on_thread(me);
-        let meaning = atomics.meaning(access.ip, &range);
+        let meaning = atomics.meaning_for(me, access.ip, &range);
         match access.kind {
             _ if meaning == Meaning::Relaxed => self.log_read(atomics, thread, access),
             _ if access_tool::is_of_cxx_runtime(access.ip) => self.count_reference(atomics, thread, access),

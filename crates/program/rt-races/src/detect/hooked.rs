@@ -4,7 +4,7 @@ use super::Detector;
 use crate::annotations::{self, Edges};
 use crate::hooks::{self, Call, Entry, Requests};
 use crate::openmp::Analysis;
-use crate::{DetectorEvent, Pass, misuse, redundant_unlocks, single_threaded};
+use crate::{DetectorEvent, Pass, atomics, misuse, redundant_unlocks, single_threaded};
 use core::ops::Range;
 use relive_happens_before::{Clock, Clocks, Kind, Line, ranges};
 use relive_trace::races::word;
@@ -56,6 +56,10 @@ impl Detector {
                 return None;
             }
             Some(Entry::Annotation(annotation)) => return Some(annotation.edges(call)),
+            Some(Entry::Libatomic) => {
+                atomics::get()?.enter_libatomic(me, call.return_address());
+                return None;
+            }
             Some(Entry::DestroyMutex) => {
                 self.misuse(me, Kind::DestroyedLocked, misuse::destroyed_while_locked(call)?);
                 return None;

@@ -243,6 +243,18 @@ impl<'a> CodeAnalysis<'a> {
     }
 }
 
+/// Calls `each` with the file offset of each function in `.eh_frame_hdr`, which also has those without a symbol.
+pub fn each_function_start(file: &[u8], mut each: impl FnMut(usize)) {
+    let Some(functions) = Functions::of(file) else { return };
+    let mut address = 0;
+    while let Some(next) = functions.next_unwind_function(address).filter(|&next| next > address) {
+        address = next;
+        if let Some(segment) = functions.segment_at(address) {
+            each((address - segment.address).wrapping_add(segment.offset));
+        }
+    }
+}
+
 /// The functions of a file.
 #[derive(Debug)]
 struct Functions<'a> {

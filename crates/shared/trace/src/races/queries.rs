@@ -16,6 +16,8 @@ pub const INSTRUCTION: u64 = 0;
 pub const ATOMIC_MOVES: u64 = 1;
 /// The size and alignment of the code that one such query covers.
 pub const CHUNK_BYTES: u64 = 4096;
+/// Asks for the meaning of the call of libatomic whose last byte is at the address.
+pub const ATOMIC_CALL: u64 = 2;
 /// The last word of an answer.
 pub const END: u64 = 0;
 /// The last word if the file has no line information, so that further queries are pointless.
