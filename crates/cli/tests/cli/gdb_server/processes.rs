@@ -96,6 +96,14 @@ fn a_checkpoint_has_a_child_whose_main_thread_has_exited() {
 }
 
 #[test(full)]
+fn a_checkpoint_has_a_thread_of_a_child_that_has_not_run_yet() {
+    let sandbox = recorded("debugger/unstarted_worker.c", SERIAL);
+    // The server restores a checkpoint after each call.
+    let [.., end] = debug(&sandbox, ["start", "break halfway if (int)getpid() == 0", "continue"]);
+    expect(&end, &["the child's status is 0", "exited normally"]);
+}
+
+#[test(full)]
 fn a_program_can_be_debugged_before_its_exec() {
     let sandbox = Sandbox::new();
     let source =

@@ -439,7 +439,8 @@ pub unsafe fn adopt(state: *const Thread) {
     // SAFETY: guaranteed by the caller; the runtime stack belongs to this state.
     unsafe {
         (*state).tid.set(syscall::gettid());
-        if (*state).libc_tid.get() < relive_trace::control::debugger::FIRST_FIXED_TID {
+        // The debugger may have chosen an id, or have copied the thread while it waited for its first run.
+        if (*state).libc_tid.get() == 0 {
             (*state).libc_tid.set((*state).tid.get());
         }
         runtime_stack::install((*state).runtime_stack.get());
