@@ -23,7 +23,7 @@ mod recorder;
 mod timeline;
 mod version;
 
-use clap::FromArgMatches;
+use clap::{FromArgMatches, Parser};
 use commands::{Arguments, Command};
 use relive_processes::file_limit;
 use std::process::ExitCode;
@@ -66,6 +66,10 @@ fn main() -> ExitCode {
 /// Parses the command line. The full version is set only here, so that the man pages and completions, which are
 /// generated from [`Arguments`], do not change with the commit.
 fn parse() -> Result<Arguments, clap::Error> {
+    // Arranging the help costs a twentieth of a short recording, and only an error or a request for help shows it.
+    if let Ok(arguments) = Arguments::try_parse() {
+        return Ok(arguments);
+    }
     let mut command = commands::definition().version(version::text());
     let mut matches = command.try_get_matches_from_mut(std::env::args_os())?;
     Arguments::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))

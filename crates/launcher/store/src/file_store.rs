@@ -67,8 +67,11 @@ impl FileStore {
 
     /// Like [`Self::take_in`], for a trace that will be removed. It reads no file if the store has them all.
     pub fn take_in_new(&self, trace: &Path) {
-        // Filing a copy makes it read-only.
-        if saved_in(trace).values().any(|(copy, _)| !copy.permissions().readonly()) {
+        // Filing a copy makes it read-only. A file without a link in the store, such as a program's path, is never filed.
+        let is_unfiled = |(copy, links): &(Metadata, Vec<PathBuf>)| {
+            !copy.permissions().readonly() && copy.nlink() > links.len() as u64
+        };
+        if saved_in(trace).values().any(is_unfiled) {
             self.take_in(trace);
         }
     }
