@@ -31,6 +31,7 @@ const FORBID_UNSAFE: &[&str] = &[
     "crates/tape/src/lib.rs",
     "crates/launcher/debuginfo/src/lib.rs",
     "crates/launcher/logpoints/src/lib.rs",
+    "crates/launcher/search/src/lib.rs",
     "crates/launcher/sources/src/lib.rs",
     "crates/launcher/store/src/lib.rs",
     "crates/launcher/binaries/src/lib.rs",

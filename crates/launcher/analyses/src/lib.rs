@@ -4,6 +4,5 @@
 pub mod core_dump;
 pub mod logical;
 pub mod races;
-pub mod search;
 pub mod timeline;
 pub mod why;

@@ -7,7 +7,7 @@
 pub mod coverage;
 mod detect;
 mod identify;
-pub(crate) mod instructions;
+pub mod instructions;
 mod library_internal;
 mod ordering;
 mod queries;

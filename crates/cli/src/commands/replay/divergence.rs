@@ -5,7 +5,6 @@
 
 use super::args::ReplayArgs;
 use crate::{detector, embedded, message, output};
-use relive_analyses::search;
 use relive_control_block::level::DivergedPrograms;
 use relive_session::mpi::has_started_launcher;
 use relive_session::replay::Replayer;
@@ -51,7 +50,7 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
     // The recorded failure may never happen again.
     if report.remedy == Remedy::RecordSerial
         && !options.allow_rebuilt
-        && search::obstacle(replayer).is_none()
+        && relive_search::obstacle(replayer).is_none()
         && !replayer.recording().has_dropped_schedules()
     {
         let command = replay_command(replayer.folder(), &["--search"], options);

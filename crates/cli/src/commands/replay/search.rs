@@ -5,7 +5,7 @@ use super::divergence::{details, record_command, replay_command};
 use crate::{embedded, message};
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
-use relive_analyses::search::{Searched, Status, Verdict, search};
+use relive_search::{Searched, Status, Verdict, search};
 use relive_session::replay::Replayer;
 use relive_timeline::printable;
 use relive_trace::job::is_job;

@@ -8,7 +8,10 @@ use relive_session::replay::{Ending, ReplayError, Replayer};
 use relive_trace::control::flag;
 
 /// Finds the races, and all instructions that touch their bytes. Returns `None` if it is interrupted.
-pub(crate) fn racing_instructions(mut replayer: Replayer) -> Result<Option<RawReport>, ReplayError> {
+///
+/// # Errors
+/// [`ReplayError`] if a replay under the detector cannot be made.
+pub fn racing_instructions(mut replayer: Replayer) -> Result<Option<RawReport>, ReplayError> {
     restrictions::check_detector().map_err(ReplayError::Restricted)?;
     replayer.instrument_mut().serves_search = true;
     let folder = Scratch::new().map_err(ReplayError::Races)?;

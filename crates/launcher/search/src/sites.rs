@@ -1,6 +1,6 @@
 //! Gets the racing instructions from the race detector, and names those whose order a solution changes.
 
-use crate::races::instructions::racing_instructions;
+use relive_analyses::races::instructions::racing_instructions;
 use relive_debuginfo::frames;
 use relive_debuginfo::names::{DEBUG_ROOT, Symbols, base_name};
 use relive_debuginfo::stacks::RawStack;

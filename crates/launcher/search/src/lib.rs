@@ -1,6 +1,7 @@
 //! `relive replay --search`: tries orders of racing accesses until a parallel recording replays.
 //!
 //! Each process is searched on its own. `docs/internals/search.md` describes the design.
+#![forbid(unsafe_code)]
 
 mod explore;
 mod failure;
