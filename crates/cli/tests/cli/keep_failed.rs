@@ -75,7 +75,9 @@ fn a_test_that_its_runner_ends_dies_and_keeps_its_trace() {
 fn a_binary_is_copied_once_for_all_passing_tests() {
     let site = Site::new();
     site.run("cp /bin/sh own").expect_code(0);
-    let script = format!("{KEEP} -o T ./own -c 'stat -c \"%i %w\" T/*own*'; {KEEP} false; ! test -e T");
+    // In the cache that all tests share, another test's recording would remove the unused copy.
+    let own_cache = r#"export XDG_CACHE_HOME="$PWD/cache""#;
+    let script = format!("{own_cache}; {KEEP} -o T ./own -c 'stat -c \"%i %w\" T/*own*'; {KEEP} false; ! test -e T");
     let first = stdout(&site, &script, 0);
     assert_eq!(first.lines().count(), 1, "{first}");
     assert_eq!(stdout(&site, &script, 0), first);
