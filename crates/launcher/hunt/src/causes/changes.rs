@@ -29,7 +29,7 @@ pub struct ByChanges {
     pub clock_divisor: Option<u32>,
     /// The length of the last stall in the passing run.
     pub passes_with: Duration,
-    /// The longest wait of another thread that has expired during that stall, if it accounts for most of it.
+    /// A wait of another thread that has expired during that stall, if it accounts for most of it.
     pub wait: Option<Visit>,
     /// A call of another process on the same object, which comes before the stalled call only in the failing run.
     pub overtaking: Option<Visit>,
@@ -102,6 +102,18 @@ pub(super) fn latest(
 /// The index of the visit in `visits` that `other` is in another run.
 fn index_of(visits: &[Visit], other: &Visit) -> Option<usize> {
     visits.iter().position(|visit| (visit.place, visit.number) == (other.place, other.number))
+}
+
+/// The longest of the `expired` waits after which a thread has acted, or else of all. A runtime's thread only looks
+/// around and waits again, and a short run has too few of its waits to show that they are periodic.
+fn likeliest_wait<'a>(visits: &[Visit], expired: impl Iterator<Item = &'a Visit>) -> Option<Visit> {
+    let only_waits_again = |wait: &Visit| {
+        let mut later =
+            visits.iter().filter(|it| it.location.thread == wait.location.thread && it.start_ns > wait.start_ns);
+        let next = later.find(|it| matches!(it.kind, Kind::Wait | Kind::Release | Kind::AfterWake));
+        next.is_some_and(|it| it.kind == Kind::Wait)
+    };
+    expired.max_by_key(|wait| (!only_waits_again(wait), wait.limit_ns)).copied()
 }
 
 impl Search<'_, '_> {
@@ -249,7 +261,7 @@ impl Search<'_, '_> {
                 || expired.iter().filter(|other| other.location.thread == wait.location.thread).count() >= POLLS_MIN;
             wait.limit_ns >= least_ns.max(needed_ns / 2) && (wait.limit_ns > 2 * RUNTIME_WAIT_NS || !polls())
         };
-        expired.iter().copied().filter(is_beaten).max_by_key(|wait| wait.limit_ns).copied()
+        likeliest_wait(&self.failing.visits, expired.iter().copied().filter(is_beaten))
     }
 
     fn overtaking_call(&self, stall: &Visit) -> Option<Visit> {
@@ -288,5 +300,32 @@ impl Search<'_, '_> {
             overtaking,
         });
         Decided { decider, failing: self.failing.files, passing: passing.files }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::likeliest_wait;
+    use relive_trace::stalls::{Kind, Location, Visit};
+
+    #[test]
+    fn a_longer_wait_of_a_thread_that_only_waits_again_is_not_blamed() {
+        let visit = |thread, kind, start_ns, limit_ns| {
+            let location = Location { thread, ..Location::default() };
+            Visit { kind, location, start_ns, limit_ns, ..Visit::default() }
+        };
+        let of_collector = visit(1, Kind::Wait, 0, 229);
+        let of_test = visit(0, Kind::Wait, 50, 200);
+        let visits = [
+            of_collector,
+            of_test,
+            visit(1, Kind::Woken, 229, 0),
+            visit(1, Kind::Wait, 230, 300),
+            visit(0, Kind::Release, 251, 0),
+            visit(0, Kind::Wait, 252, 10),
+        ];
+        assert_eq!(likeliest_wait(&visits, visits[..2].iter()), Some(of_test));
+        assert_eq!(likeliest_wait(&visits[..4], visits[..2].iter()), Some(of_test));
+        assert_eq!(likeliest_wait(&visits, visits[..1].iter()), Some(of_collector));
     }
 }
