@@ -7,7 +7,7 @@ use crate::state::checked_memory;
 use crate::state::thread::Thread;
 use core::sync::atomic::AtomicU32;
 use core::sync::atomic::Ordering::{Acquire, Release};
-use relive_sys::linux::constants::futex::{OWNER_DIED, WAITERS};
+use relive_sys::linux::constants::futex::{OWNER_DIED, WAITERS, WAKE};
 use relive_sys::linux::{clock, syscall, thread_copy};
 use relive_trace::control::debugger::FIRST_FIXED_TID;
 
@@ -62,11 +62,12 @@ fn word_at<const BYTES: usize>(address: usize) -> Option<[u8; BYTES]> {
     checked_memory::read(address, &mut bytes).then_some(bytes)
 }
 
-/// Marks the robust mutexes that the exiting thread holds. The kernel would look for its own id of the thread.
+/// Marks the robust mutexes that the exiting thread holds, and wakes their waiters. The kernel does that only if libc
+/// has the kernel's id of the thread.
 pub(in crate::scheduler) fn abandon_robust_mutexes(thread: &Thread) {
     /// The kernel's limit for a list that the program has corrupted.
     const ENTRIES_MAX: usize = 2048;
-    if thread.libc_tid.get() == 0 {
+    if [0, thread.tid.get()].contains(&thread.libc_tid.get()) {
         return;
     }
     let head = thread_copy::robust_list();
@@ -77,6 +78,9 @@ pub(in crate::scheduler) fn abandon_robust_mutexes(thread: &Thread) {
         let owned = |&word: &u32| word & !(WAITERS | OWNER_DIED) == thread.libc_tid.get();
         if let Some(word) = word_at(futex).map(u32::from_ne_bytes).filter(owned) {
             checked_memory::write(futex, &(word & WAITERS | OWNER_DIED).to_ne_bytes());
+            // Another process may have begun to wait since the read, so the bit `WAITERS` proves nothing.
+            // SAFETY: the call only uses the address as a key.
+            unsafe { syscall::syscall6(syscall::number::FUTEX, futex, WAKE, i32::MAX as usize, 0, 0, 0) };
         }
     }
 }
