@@ -81,7 +81,9 @@ fn java_has_its_own_lines_and_no_wait_of_the_virtual_machine_is_blamed() {
     let decider = decider(&sandbox, "java Waits sleep", "depends-on-stall");
     assert_eq!(decider["wait"]["site"]["place"]["function"], "Waits.main", "{decider}");
     let said = shell(&sandbox, "$RELIVE hunt --why --seed 1 -o found java Waits woken").stderr;
-    assert!(said.lines().any(|line| line.contains("\"Thread-0\"") && line.contains("Waits.java:18")), "{said}");
+    // The bug needs a switch between the wake-up on line 18 and the store on line 19, so either line is right.
+    let is_in_window = |line: &str| line.contains("Waits.java:18") || line.contains("Waits.java:19");
+    assert!(said.lines().any(|line| line.contains("\"Thread-0\"") && is_in_window(line)), "{said}");
 }
 
 #[test(full)]
