@@ -66,7 +66,7 @@ fn main() -> ExitCode {
 /// Parses the command line. The full version is set only here, so that the man pages and completions, which are
 /// generated from [`Arguments`], do not change with the commit.
 fn parse() -> Result<Arguments, clap::Error> {
-    // Arranging the help costs a twentieth of a short recording, and only an error or a request for help shows it.
+    // Arranging the help slows each short recording, and only an error or a request for help shows it.
     if let Ok(arguments) = Arguments::try_parse() {
         return Ok(arguments);
     }
