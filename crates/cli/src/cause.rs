@@ -88,10 +88,15 @@ fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>
         {
             process = describe_process(recording, &canonical, deadlocked).unwrap_or(process);
         }
+        let has_gone_on = blocked::is_saved(recording) && process.outcome.is_none();
         if process.arguments.is_none() {
             process.arguments = arguments_of(replayer, process.number).ok();
         }
-        Finding::Hang(Box::new(report))
+        if has_gone_on && !report.has_deadlock() && !report.is_cut_short() {
+            Finding::StillRunning(Box::new(report))
+        } else {
+            Finding::Hang(Box::new(report))
+        }
     } else {
         let explained = explain(replayer, &process, request, job)?;
         if let (Some(why), Err(WhyError::NotRepeated { .. })) = (early_end, &explained) {

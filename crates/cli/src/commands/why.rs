@@ -82,6 +82,7 @@ pub(super) fn run(options: &WhyArgs) -> Result<u8> {
     }
     Ok(match cause.finding {
         Finding::Hang(report) if report.is_cut_short() => OWN_FAILURE,
+        Finding::StillRunning(_) => 0,
         _ if cause.process.outcome == Some(Outcome::Exited(0)) => 0,
         _ => FOUND,
     })

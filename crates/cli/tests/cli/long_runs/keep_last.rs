@@ -21,6 +21,17 @@ fn save_leaves_the_program_running_and_a_failing_exit_is_kept() {
     expect(&site, "relive save t", &["--keep-last"]).expect_code(TOOL_FAILED);
 }
 
+#[test(full)]
+fn why_finds_no_failure_in_a_saved_program_that_goes_on() {
+    let site = built("steps");
+    let recorder = start(&site, "./steps exit");
+    site.run("relive save t -o saved").expect_code(0);
+    stop(&site, recorder).expect_code(3);
+    expect(&site, "relive why saved", &["No crash", "was still running when the trace ended"]).expect_code(0);
+    let json: serde_json::Value = serde_json::from_slice(&site.run("relive why --json saved").stdout).unwrap();
+    assert!(json["failure"].is_null() && json["locks"].is_object(), "{json}");
+}
+
 #[test]
 fn a_run_that_is_shorter_is_kept_whole() {
     let site = Site::new();
@@ -64,7 +75,7 @@ fn a_deadlock_is_saved_and_explained() {
         assert!(recorded.stdout.ends_with(&expect_part(&site, trace, &recorded).stdout));
     }
     expect(&site, "relive locks t.1", &["Deadlock", "first", "steps.c:25", "the first snapshot is at"]);
-    expect(&site, "relive why t.1", &["Deadlock", "steps.c:25"]);
+    expect(&site, "relive why t.1", &["Deadlock", "steps.c:25"]).expect_code(66);
 }
 
 /// The limit lets the program write its data files, but no snapshot.

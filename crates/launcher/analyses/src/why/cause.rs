@@ -35,6 +35,8 @@ pub enum Finding {
         /// Another process, which has crashed.
         crashed: Option<u32>,
     },
+    /// The trace was saved while the process ran, and shows no deadlock.
+    StillRunning(Box<Report>),
     /// It was ended from outside.
     Hang(Box<Report>),
     /// It has failed by itself, or the user has asked about a value or a position.

@@ -9,6 +9,7 @@ use relive_languages::Language;
 use relive_processes::launch::signals;
 use relive_processes::launch::supervise::Outcome;
 use relive_processes::shell;
+use relive_timeline::locks::Report;
 use relive_timeline::printable;
 use std::ffi::OsString;
 
@@ -46,17 +47,24 @@ impl Cause {
                 "No failure: the program exited with status 0. To follow a wrong result: {}",
                 self.command(&["why", "--value", "NAME"])
             )),
+            Finding::StillRunning(report) => {
+                let absent = if report.is_undecided() { "No crash" } else { "No crash and no deadlock" };
+                lines.push(format!("{absent}: the process was still running when the trace ended."));
+                self.list_waits(report, detail, &mut lines);
+                if detail == Detail::Full {
+                    lines.push(format!("To follow a wrong value: {}", self.command(&["why", "--value", "NAME"])));
+                    if self.has_others {
+                        lines.push(format!("To see how other processes ended: {}", self.command_with(&["ps"], &[])));
+                    }
+                }
+            }
             Finding::Hang(report) => {
                 if report.is_undecided() && !report.is_cut_short() {
                     lines.push("No crash: the program was killed, or its recording ends early.".into());
                 } else if !report.has_deadlock() && !report.is_cut_short() {
                     lines.push("No crash and no deadlock: the program was killed, or its recording ends early.".into());
                 }
-                lines.extend(report.blocked_text().lines().map(str::to_owned));
-                if detail == Detail::Compact && lines.len() > COMPACT_LOCK_LINES + 1 {
-                    lines.truncate(COMPACT_LOCK_LINES);
-                    lines.push(format!("  ... for the rest: {}", self.command(&["why"])));
-                }
+                self.list_waits(report, detail, &mut lines);
             }
             Finding::Explained(explanation) => self.explain(explanation, detail, &mut lines),
         }
@@ -70,6 +78,14 @@ impl Cause {
             }
         }
         lines.into_iter().map(printable).collect()
+    }
+
+    fn list_waits(&self, report: &Report, detail: Detail, lines: &mut Vec<String>) {
+        lines.extend(report.blocked_text().lines().map(str::to_owned));
+        if detail == Detail::Compact && lines.len() > COMPACT_LOCK_LINES + 1 {
+            lines.truncate(COMPACT_LOCK_LINES);
+            lines.push(format!("  ... for the rest: {}", self.command(&["why"])));
+        }
     }
 
     fn explain(&self, explanation: &Explanation, detail: Detail, lines: &mut Vec<String>) {
