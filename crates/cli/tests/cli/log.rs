@@ -188,7 +188,9 @@ fn positions_bound_the_list_and_lead_to_the_same_values_in_gdb() {
     assert_eq!(events(&site, &format!("{line} --from {second} --to {second}")), ["own = 8, later = <not set yet>"]);
     let writes = objects(&site, &format!("T --writes own --to {second}"));
     assert_eq!(writes.iter().map(|row| &row["values"]["own"]).collect::<Vec<_>>(), [4, 8]);
-    let debugged = site.run(&format!("printf 'starti\\ngoto {second}\\nprint own\\n' | relive replay T --gdb")).text();
+    let debugged =
+        site.run(&format!("printf 'starti\\ngoto {second}\\nprint own\\n' | relive replay T --gdb 2>&1")).text();
+    assert!(!debugged.contains("does not reach"), "{debugged}");
     assert!(debugged.contains("$1 = 8"), "{debugged}");
 }
 

@@ -85,6 +85,8 @@ pub struct Timeline<'a> {
     pub is_dirty: bool,
     /// The user hears nothing of this pass.
     is_trial: bool,
+    /// Why the replay could not go on, if a silent scan has found that.
+    withheld: Option<Note>,
     /// How much of the program's output the user has seen.
     echoed: [u64; 2],
     /// The least time between two checkpoints.
@@ -132,6 +134,7 @@ impl<'a> Timeline<'a> {
             start: Moment::START,
             is_dirty: false,
             is_trial: false,
+            withheld: None,
             echoed: if shows_output { [0; 2] } else { NO_OUTPUT },
             interval,
             until_checkpoint: interval,
@@ -253,6 +256,8 @@ impl<'a> Timeline<'a> {
         let mut notify = |note| {
             if !is_silent && !self.is_trial {
                 (self.notify)(note);
+            } else if !matches!(note, Note::NonFatal(_)) {
+                self.withheld = Some(note);
             }
         };
         Ok(match pass.wait(interrupt, &mut notify)? {

@@ -147,9 +147,11 @@ fn an_early_exit_with_the_recorded_status_is_a_divergence() {
     sandbox.shell("$RELIVE record -q --level sync -o trace ./program");
     sandbox.build("program", &source(2));
     let serve = SERVE.replace("--serve", "--allow-rebuilt --serve");
-    let gdb = "gdb -batch -ex 'target extended-remote ./socket' -ex continue";
-    let run = sandbox.shell(&format!("{serve}\n{gdb}; wait $server; echo status $?; cat said"));
-    expect(&run.stdout, &["diverged: thread 0, it ended after", "status 125\n"]);
+    for movement in ["", "-ex 'monitor goto end'", "-ex 'monitor goto 999999999:1'"] {
+        let gdb = format!("gdb -batch -ex 'target extended-remote ./socket' {movement} -ex continue");
+        let run = sandbox.shell(&format!("rm -f said; {serve}\n{gdb}; wait $server; echo status $?; cat said"));
+        expect(&run.stdout, &["diverged: thread 0, it ended after", "status 125\n"]);
+    }
 }
 
 #[test(full)]

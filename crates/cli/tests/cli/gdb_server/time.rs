@@ -34,6 +34,14 @@ fn goto_reaches_an_event_a_name_and_both_ends() {
 }
 
 #[test(full)]
+fn goto_says_when_the_replay_lacks_a_position() {
+    let sandbox = recorded("debugger/locked.c", SERIAL);
+    let [_, before, beyond] = debug(&sandbox, ["starti", "goto 1:1", "goto 999999999:1"]);
+    expect(&before, &["the replay does not reach 1:1; it is at the first instruction after that position"]);
+    expect(&beyond, &["the replay does not reach 999999999:1; it ends before that position"]);
+}
+
+#[test(full)]
 fn locks_names_the_holders_and_waiters_of_a_deadlock() {
     let sandbox = recorded("hunt/transfer.c", HUNT);
     let [_, locks] = debug(&sandbox, ["run", "locks"]);

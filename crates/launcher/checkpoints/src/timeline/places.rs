@@ -31,11 +31,7 @@ impl Timeline<'_> {
         let event = match place {
             Place::Start => return self.go_to_start(),
             Place::Stop(stop) => return self.go_to(stop, interrupt),
-            Place::Moment(at) => match self.reach(at, interrupt) {
-                Err(EngineError::Unrepeatable) if self.now.stop().is_none() => return self.go_before_exit(interrupt),
-                Ok(()) | Err(EngineError::Unrepeatable | EngineError::Interrupted) => return Ok(self.now),
-                Err(error) => return Err(error),
-            },
+            Place::Moment(at) => return self.go_to_moment(at, interrupt),
             Place::MpiStep(number) => return self.go_to_mpi_step(number, interrupt),
             Place::End => None,
             Place::Event(thread, count) => Some((thread, count)),
@@ -50,6 +46,20 @@ impl Timeline<'_> {
             Arrival::Gone(_) => self.go_before_exit(interrupt),
             arrival => Ok(arrival),
         }
+    }
+
+    fn go_to_moment(&mut self, at: Moment, interrupt: Interrupt<'_>) -> Result<Arrival, EngineError> {
+        self.withheld = None;
+        match self.reach(at, interrupt) {
+            Ok(()) | Err(EngineError::Interrupted) => return Ok(self.now),
+            Err(EngineError::Unrepeatable) => {}
+            Err(error) => return Err(error),
+        }
+        // Unlike other scans, this one may have covered a part of the replay that the user has not seen.
+        if let Some(note) = self.withheld.take() {
+            (self.notify)(note);
+        }
+        if self.now.stop().is_none() { self.go_before_exit(interrupt) } else { Ok(self.now) }
     }
 
     fn go_to_mpi_step(&mut self, number: u64, interrupt: Interrupt<'_>) -> Result<Arrival, EngineError> {

@@ -22,12 +22,12 @@ use gdbstub::target::ext::catch_syscalls::CatchSyscallPosition;
 use relive_checkpoints::memory::Memory;
 use relive_checkpoints::note::Note;
 use relive_checkpoints::pass::{Request, Stepper};
-use relive_checkpoints::timeline::{ANY_DEPTH, Arrival, Interrupt, Timeline};
-use relive_checkpoints::{EngineError, auxv};
+use relive_checkpoints::timeline::{ANY_DEPTH, Arrival, Interrupt, Place, Timeline};
+use relive_checkpoints::{EngineError, auxv, position};
 use relive_debuginfo::locate::FileUnwinder;
 use relive_processes::launch::supervise::Outcome;
 use relive_session::replay::divergence::symbolize::Symbolizer;
-use relive_trace::control::debugger::{FIRST_FIXED_TID, Reason, Stop, ThreadView, command};
+use relive_trace::control::debugger::{FIRST_FIXED_TID, Moment, Reason, Stop, ThreadView, command};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -227,10 +227,25 @@ impl<'a> Debuggee<'a> {
         {
             self.say("a system call or another process has made this change");
         }
+        if let Some(Order::Visit(Place::Moment(at))) = order {
+            self.report_miss(at, arrival);
+        }
         if matches!(arrival, Arrival::Start(_)) && self.timeline.lacks_start() {
             self.say("this is the first snapshot; the trace does not have what happened before it");
         }
         Ok(self.reply_at(arrival, order.is_some()))
+    }
+
+    /// Says so if `goto` has not arrived at the position `wanted`.
+    fn report_miss(&mut self, wanted: Moment, arrival: Arrival) {
+        let Some(stop) = arrival.stop() else { return };
+        // These two forms of a position name only a clock value.
+        let names_tick = wanted.ip == 0 || wanted == Moment::after(wanted.clock);
+        let has_arrived = stop.at == wanted || names_tick && stop.at.clock == wanted.clock;
+        if !has_arrived && stop.reason != Reason::Interrupt {
+            let side = if stop.at < wanted { "ends before" } else { "is at the first instruction after" };
+            self.say(&format!("the replay does not reach {}; it {side} that position", position::format(wanted)));
+        }
     }
 
     fn reply_at(&self, arrival: Arrival, is_ordered: bool) -> StopReason<u64> {
