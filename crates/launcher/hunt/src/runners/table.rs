@@ -134,7 +134,17 @@ fn of_pytest(run: &Run<'_>, said: Said) -> Said {
     if said == Said::Nothing && is_named && run.status == FOUND_NONE {
         return Said::NoTest("it exited with 5".to_owned());
     }
+    if said == Said::Nothing && has_only_skips_of_pytest(run) {
+        return Said::NoTest("it skipped every test".to_owned());
+    }
     said
+}
+
+/// `pytest -qq` prints only a letter for each test, in lines that end with its progress, such as `[ 70%]` or `[69/102]`.
+fn has_only_skips_of_pytest(run: &Run<'_>) -> bool {
+    let is_progress = |line: &&String| matches("* [*^%]", line) || matches("* [*^/*^]", line);
+    let mut rows = run.lines.iter().filter(is_progress).peekable();
+    rows.peek().is_some() && rows.all(|row| row.starts_with('s') && row.trim_start_matches('s').starts_with(" ["))
 }
 
 /// unittest counts a skipped class or subtest as skipped, but not as run. So only its letter or line for each test

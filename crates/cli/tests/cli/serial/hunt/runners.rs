@@ -137,6 +137,14 @@ fn skipped_tests_are_refused_only_if_there_are_no_others() {
     expect_no_test(&sandbox, &format!("sh -c '{unittest} skipped_class.Gpu'"), "unittest");
 }
 
+#[test(full)]
+fn pytest_without_a_summary_is_refused_if_it_skips_every_test() {
+    needs::program("pytest").require();
+    let sandbox = Sandbox::new();
+    succeeds(&sandbox, "cp \"$GUESTS\"/hunt/skipped_class.py .; $RELIVE hunt -n 1 -- pytest -qq skipped_class.py");
+    expect_no_test(&sandbox, "pytest -qq skipped_class.py::Gpu", "pytest");
+}
+
 /// It fails if the file `broken` exists, which Go's cache does not notice.
 const GO_TEST: &str = r#"package flaky
 import ("syscall"; "testing")
