@@ -65,7 +65,8 @@ pub(super) fn in_root(folder: &Path, target: &Path, root: &Path) -> Outcome<Comm
     command.args(["sh", "-c", IN_ROOT, "sh"]).arg(root).arg(run::root());
     command.args(["/dev", "/proc", "/sys"]).arg(run::root()).args((!target.starts_with(run::root())).then_some(target));
     command.arg(toolchain).arg("--").env("RUSTC", toolchain.join("bin/rustc"));
-    for name in ["TMPDIR", "XDG_CACHE_HOME", "XDG_DATA_HOME", "XDG_RUNTIME_DIR"] {
+    // They name places that the root lacks.
+    for name in ["TMPDIR", "XDG_CACHE_HOME", "XDG_DATA_HOME", "XDG_RUNTIME_DIR", "RELIVE_TEST_TIMES"] {
         command.env_remove(name);
     }
     Ok(command)

@@ -139,5 +139,7 @@ fn kill_tree(pid: u32) {
 fn log_duration(name: &str, duration: Duration) -> io::Result<()> {
     let Some(path) = std::env::var_os("RELIVE_TEST_TIMES") else { return Ok(()) };
     let line = format!("{:.2}\t{name}\n", duration.as_secs_f64());
-    File::options().create(true).append(true).open(path)?.write_all(line.as_bytes())
+    let written =
+        File::options().create(true).append(true).open(&path).and_then(|mut it| it.write_all(line.as_bytes()));
+    written.map_err(|error| io::Error::other(format!("append to {} for RELIVE_TEST_TIMES: {error}", path.display())))
 }
