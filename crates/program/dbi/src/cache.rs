@@ -220,8 +220,9 @@ pub(crate) struct Cache {
     factory: InstructionInfoFactory,
     /// One element. It lies in the arena because a new cache is moved through small stacks.
     buffers: Array<Buffers>,
-    /// The same, and `None` while a block is translated.
-    decoded: Option<Array<Block>>,
+    /// The block that is being translated. It lies in the arena too, and only [`Self::translate`] uses it.
+    decoded: NonNull<Block>,
+    is_translating: bool,
     /// The tool's current view (see `Engine::set_view`).
     view: u8,
     /// How many times the cache has been emptied.
@@ -285,7 +286,8 @@ impl Cache {
             stubs,
             factory: preallocated_factory(),
             buffers,
-            decoded: Some(decoded),
+            decoded: NonNull::from(&mut decoded[0]),
+            is_translating: false,
             view: 0,
             emptied: 0,
         };
@@ -339,6 +341,8 @@ impl Cache {
         self.exits.truncate(0);
         self.marks.truncate(self.routine_marks);
         self.space.clear();
+        // A thread may have been killed during a translation.
+        self.is_translating = false;
         self.emptied += 1;
     }
 }

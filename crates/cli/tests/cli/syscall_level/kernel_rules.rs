@@ -51,6 +51,14 @@ fn an_end_of_such_a_child_that_cannot_be_recorded_is_named() {
 }
 
 #[test(full)]
+fn such_a_child_that_is_killed_in_the_translator_blocks_no_other_thread() {
+    let site = static_guest("memory_sharer");
+    for _ in 0..8 {
+        expect(&site, "relive record ./p outside_translating", 0, &["signal 9"]);
+    }
+}
+
+#[test(full)]
 fn a_futex_with_priority_inheritance_goes_to_its_waiter() {
     let site = static_guest("inheriting_futex");
     for other in ["thread", "process"] {

@@ -50,12 +50,14 @@ impl Cache {
         {
             return Ok(number);
         }
-        let mut decoded = self.decoded.take().expect("one block is translated at a time");
-        let block = &mut decoded[0];
+        assert!(!self.is_translating, "one block is translated at a time");
+        self.is_translating = true;
+        // SAFETY: the arena is never unmapped, and the flag shows that there is no other reference to the block.
+        let block = unsafe { self.decoded.as_mut() };
         let kind = self.decode(&sources.host, block, wanted.start, is_step);
         self.prefetch_successors(block);
         let number = kind.and_then(|kind| self.add(sources, block, kind, wanted, is_step));
-        self.decoded = Some(decoded);
+        self.is_translating = false;
         number
     }
 

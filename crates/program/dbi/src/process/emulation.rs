@@ -133,6 +133,9 @@ pub trait Emulator: Sync {
     /// Like [`Self::exit_thread`], but leaves it to the caller to end the thread. Its spill area is not used again.
     unsafe fn retire_thread(&self);
 
+    /// Frees the cache's lock if a thread has died with it. No other thread may be executing the program.
+    unsafe fn recover_from_kill(&self);
+
     /// Takes note of a call that has changed mappings.
     fn remapped(&self, number: usize, arguments: &[usize; 6], result: isize);
 
@@ -208,6 +211,18 @@ impl<H: Host, T: Tool> Emulator for Engine<H, T> {
     unsafe fn retire_thread(&self) {
         // SAFETY: the caller has an area.
         self.retire(unsafe { &mut *context_switch::area() });
+    }
+
+    unsafe fn recover_from_kill(&self) {
+        if self.cache.try_lock().is_some() {
+            return;
+        }
+        // SAFETY: the holder is dead. Its last block may be half written, and all blocks can go: each other thread waits
+        // in the kernel's methods or in a stop, and looks its code up afresh.
+        unsafe {
+            self.cache.unlock();
+            self.cache.lock().empty();
+        }
     }
 
     fn remapped(&self, number: usize, arguments: &[usize; 6], result: isize) {

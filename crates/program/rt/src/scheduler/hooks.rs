@@ -247,7 +247,7 @@ impl Scheduler for Hooks {
         progress.owner.store(0, Relaxed);
         progress.stop_by(u64::MAX);
         // SAFETY: the translator calls this hook in a fork child, before its first instruction.
-        unsafe { policy::reset_after_fork() };
+        unsafe { policy::free_lock() };
         holds::forked();
         store_buffer::forked();
         debugger::forked();

@@ -122,13 +122,13 @@ pub(super) fn begin() {
     });
 }
 
-/// Frees the lock: a thread outside the scheduler may have forked while another one held it.
+/// Frees the lock, whose holder may have been killed, or left behind by a fork outside the scheduler.
 ///
 /// # Safety
-/// The caller is the only thread of a fork child.
-pub(super) unsafe fn reset_after_fork() {
-    // SAFETY: guaranteed by the caller, and no function here forks while it holds the lock.
-    unsafe { POLICY.reset_after_fork() };
+/// No thread of this process uses the policy.
+pub(super) unsafe fn free_lock() {
+    // SAFETY: guaranteed by the caller.
+    unsafe { POLICY.unlock() };
 }
 
 pub(super) fn first_priority() -> u64 {

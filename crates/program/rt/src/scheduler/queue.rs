@@ -15,6 +15,8 @@ mod states;
 use super::{policy, script};
 use crate::state::control;
 use crate::state::invariant::{self, Invariant};
+use crate::stream::chunk;
+use crate::tools::dbi;
 use core::ops::{Deref, DerefMut};
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
@@ -106,6 +108,16 @@ impl Host for Runtime {
 
     fn end_recording(self, _: machine::Sharer) {
         sharers::end_recording();
+    }
+
+    fn free_locks(self) {
+        // SAFETY: the caller holds the queue's lock, and no thread has a run. Only the syscall level has sharers, and
+        // there a thread waits in a method of the kernel or in a stop.
+        unsafe {
+            policy::free_lock();
+            chunk::free_lock();
+            dbi::emulator().recover_from_kill();
+        }
     }
 
     fn ring(self, member: &Member) {

@@ -257,6 +257,15 @@ pub unsafe fn start_file(main_thread: u32) {
     inputs_file::start_file();
 }
 
+/// Frees the lock of the data file, whose holder may have been killed.
+///
+/// # Safety
+/// No thread of this process uses the file.
+pub(crate) unsafe fn free_lock() {
+    // SAFETY: guaranteed by the caller.
+    unsafe { WINDOWS.unlock() };
+}
+
 /// Lets go of a span of an earlier file, whose disk space the launcher can then free. Its addresses stay reserved.
 fn replace_by_zeros(span: usize) {
     let flags = syscall::MAP_PRIVATE_ANONYMOUS as usize | MAP_FIXED;

@@ -96,7 +96,7 @@ impl<T> Lock<T> {
     /// Releases a lock whose [`Guard`] was forgotten.
     ///
     /// # Safety
-    /// Only the holder may call this.
+    /// Only the holder may call this, or another thread if the holder has died.
     pub unsafe fn unlock(&self) {
         if self.state.swap(FREE, Ordering::Release) == CONTENDED {
             futex_wake(&self.state, 1);

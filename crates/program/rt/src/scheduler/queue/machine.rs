@@ -62,6 +62,8 @@ pub(in crate::scheduler) trait Host: Copy {
     fn forget(self, sharer: Sharer);
     /// Called for a sharer that has died during a run, because nothing says at which instruction.
     fn end_recording(self, sharer: Sharer);
+    /// Frees the locks that such a sharer may have held. No thread of its process has a run.
+    fn free_locks(self);
     /// Makes the thread poll.
     fn ring(self, member: &Member);
     fn broken(self, invariant: Invariant);

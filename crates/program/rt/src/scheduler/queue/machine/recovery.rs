@@ -95,6 +95,11 @@ impl<H: Host> Machine<'_, H> {
         if State::of(member) == State::Free && !had_run {
             return;
         }
+        let other_runs =
+            matches!(holder, Holder::Running(index) if index != sharer.member) && self.is_of_process(holder);
+        if had_run && !other_runs {
+            self.host.free_locks();
+        }
         if had_run && !sharer.has_finished {
             self.host.end_recording(sharer);
         }

@@ -176,6 +176,9 @@ impl Host for &Step<'_> {
         });
     }
 
+    /// The model has no lock but that of the queue.
+    fn free_locks(self) {}
+
     fn end_recording(self, sharer: Sharer) {
         self.before_store();
         self.change(|world| world.threads[sharer.thread as usize].watch = Watch::Watched);
