@@ -154,8 +154,10 @@ impl Stepper {
 
     /// Begins a call, and runs until the last signal has been sent or the call is over. Returns how many were sent.
     fn begin(&mut self, kind: usize, injections: &[Injection]) -> Result<usize, Ended> {
-        self.orders.write_all(&[kind as u8, 0, 0]).map_err(|_| Ended)?;
+        self.orders.write_all(&[kind as u8]).map_err(|_| Ended)?;
         self.run_to_read(BEGIN_BYTES)?;
+        // Not earlier: while another thread can run, relive takes what a pipe holds with `preadv2`, and makes no `read`.
+        self.orders.write_all(&[0; BEGIN_BYTES as usize]).map_err(|_| Ended)?;
         self.is_contended = self.kinds[kind].starts_with("contended");
         for (sent, injection) in injections.iter().enumerate() {
             let is_reached = self.run_to(injection.step)?;
