@@ -19,6 +19,7 @@ use relive_timeline::locks::Report;
 use relive_trace::control::debugger::Moment;
 use relive_trace::layout::fatal::is_crash_signal;
 use relive_trace::layout::stop;
+use relive_trace::manifest::SavedFor;
 use relive_trace::recording::{End, Recording};
 use std::path::Path;
 
@@ -88,15 +89,11 @@ fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>
         {
             process = describe_process(recording, &canonical, deadlocked).unwrap_or(process);
         }
-        let has_gone_on = blocked::is_saved(recording) && process.outcome.is_none();
+        let kind = unfinished(recording, &canonical, &process, &report);
         if process.arguments.is_none() {
             process.arguments = arguments_of(replayer, process.number).ok();
         }
-        if has_gone_on && !report.has_deadlock() && !report.is_cut_short() {
-            Finding::StillRunning(Box::new(report))
-        } else {
-            Finding::Hang(Box::new(report))
-        }
+        kind(Box::new(report))
     } else {
         let explained = explain(replayer, &process, request, job)?;
         if let (Some(why), Err(WhyError::NotRepeated { .. })) = (early_end, &explained) {
@@ -113,6 +110,23 @@ fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>
         }
     };
     Ok(Cause { trace: folder.to_owned(), process, has_others, rank: None, finding, left, allow: request.allow })
+}
+
+/// The kind of finding for a `process` that has not ended by itself.
+fn unfinished(
+    recording: &Recording,
+    folder: &Path,
+    process: &FailedProcess,
+    report: &Report,
+) -> fn(Box<Report>) -> Finding {
+    if report.has_deadlock() || report.is_cut_short() {
+        return Finding::Hang;
+    }
+    match recording.manifest.saved_for {
+        Some(SavedFor::Crash) if crashed_process(recording, folder).is_none() => Finding::HandledCrash,
+        Some(SavedFor::Crash | SavedFor::Request) if process.outcome.is_none() => Finding::StillRunning,
+        _ => Finding::Hang,
+    }
 }
 
 /// Follows the failure of `process` under a progress bar. The outer error is an interruption.

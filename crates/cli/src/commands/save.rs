@@ -9,6 +9,7 @@ use relive_session::record::folder_bytes;
 use relive_store::Store;
 use relive_store::file_store::FileStore;
 use relive_store::ring::Ring;
+use relive_trace::manifest::SavedFor;
 use std::path::{Path, PathBuf};
 
 /// Arguments of `relive save`.
@@ -55,8 +56,10 @@ pub(super) fn run(options: &SaveArgs) -> Result<u8> {
         Some(folder) => create_named(folder)?,
         None => create_beside(&trace).with_context(fail)?,
     };
-    let stale =
-        ring.save(&target, u64::MAX).inspect_err(|_| _ = std::fs::remove_dir_all(&target)).with_context(fail)?;
+    let stale = ring
+        .save(&target, u64::MAX, SavedFor::Request)
+        .inspect_err(|_| _ = std::fs::remove_dir_all(&target))
+        .with_context(fail)?;
     FileStore::of(&target, &embedded::cache_folder()?).take_in(&target).iter().for_each(message::say);
     let size = output::bytes(folder_bytes(&target));
     match stale {

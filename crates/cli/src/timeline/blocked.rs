@@ -41,7 +41,7 @@ pub(crate) fn is_long(recording: &Recording) -> bool {
 }
 
 /// Whether `relive save` has made the trace while the program went on.
-pub(crate) fn is_saved(recording: &Recording) -> bool {
+fn is_saved(recording: &Recording) -> bool {
     recording.manifest.outcome.is_none() && recording.manifest.state == State::Complete
 }
 

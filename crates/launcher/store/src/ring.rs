@@ -8,7 +8,7 @@ mod reading;
 use crate::cutting::{self, CutError, Image, SnapshotFile, read_head};
 use relive_processes::private_folder;
 use relive_trace::layout::{WINDOW_BYTES, stop};
-use relive_trace::manifest::{Manifest, State};
+use relive_trace::manifest::{Manifest, SavedFor, State};
 use relive_trace::opened::OPENED;
 use relive_trace::recording::End;
 use relive_trace::schedule::{Entry, Mark};
@@ -234,9 +234,10 @@ impl Ring {
 
     /// Writes what the running program has done up to now into the empty folder `target`. The trace begins before the time
     /// `moment` if it can.
-    pub fn save(&self, target: &Path, moment: u64) -> Result<Option<Stale>, CutError> {
+    pub fn save(&self, target: &Path, moment: u64, reason: SavedFor) -> Result<Option<Stale>, CutError> {
         let _held = self.hold()?;
-        let manifest = Manifest::read(&self.trace)?;
+        let mut manifest = Manifest::read(&self.trace)?;
+        manifest.saved_for = Some(reason);
         let before = self.cuts()?.last().map_or(0, |cut| cut.time);
         // After a cut, no process writes to its earlier segment.
         match private_folder::write(&self.folder.join(REQUEST), []) {

@@ -100,6 +100,9 @@ pub struct Manifest {
     /// How the process that the recorder started has ended, if the trace leaves it out. Added in format 19.
     #[serde(default, skip_serializing_if = "is_default")]
     pub dropped_outcome: Option<Outcome>,
+    /// Why the trace was saved while its recording went on. Added in format 19.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub saved_for: Option<SavedFor>,
     /// The processes that were still running when the recording ended. Added in format 16.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cut_off: Vec<CutOff>,
@@ -270,6 +273,18 @@ pub enum State {
     Complete,
 }
 
+/// Why a trace was made of a ring of `--keep-last` whose recording went on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SavedFor {
+    /// The user has run `relive save`.
+    Request,
+    /// A process got a crash signal, and did not recover.
+    Crash,
+    /// All threads of a process waited for each other.
+    Deadlock,
+}
+
 /// A program or library.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -406,6 +421,7 @@ impl Manifest {
             snapshots: Vec::new(),
             dropped_us: 0,
             dropped_outcome: None,
+            saved_for: None,
             cut_off: Vec::new(),
             lost_processes: 0,
             expired: Vec::new(),

@@ -15,6 +15,8 @@ fn a_crash_is_saved_however_its_handler_ends_the_process() {
         let what = if way == "jump" { "handled a crash signal; saved" } else { "a process crashed; saved" };
         assert_eq!(said.matches(what).count(), 1, "{way}: {said}");
         expect(&site, &format!("relive replay {way}.1"), &[&format!("crash and {way}")]).expect_code(0);
+        let finding = if way == "kill" { "SIGSEGV" } else { "got a crash signal, and handled it" };
+        expect(&site, &format!("relive why {way}.1"), &[finding]).expect_code(66);
     }
 }
 

@@ -59,6 +59,8 @@ fn a_signal_for_the_recorder_or_the_program_keeps_the_end() {
         let steps: Vec<u64> = replayed.text().lines().map(|line| line.parse().unwrap()).collect();
         assert!(steps[0] > 1 && steps.is_sorted() && !replayed.stderr.contains("diverge"), "{victim}: {replayed:?}");
         assert!(steps[steps.len() - 1] + 1 >= recorded.text().lines().count() as u64, "{victim}: {steps:?}");
+        // Nothing says that the program was healthy when its recorder was killed.
+        site.run("relive why t").expect_code(66);
     }
 }
 

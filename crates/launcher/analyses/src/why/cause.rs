@@ -37,6 +37,8 @@ pub enum Finding {
     },
     /// The trace was saved while the process ran, and shows no deadlock.
     StillRunning(Box<Report>),
+    /// The trace was saved because of a crash signal, but no process has died of one.
+    HandledCrash(Box<Report>),
     /// It was ended from outside.
     Hang(Box<Report>),
     /// It has failed by itself, or the user has asked about a value or a position.

@@ -32,7 +32,7 @@ impl Cause {
                 all["notes"] = crashed.iter().map(|number| format!("process {number} crashed")).collect();
             }
             Finding::StillRunning(report) => all["locks"] = json!(report),
-            Finding::Hang(report) => {
+            Finding::HandledCrash(report) | Finding::Hang(report) => {
                 all["failure"] = json!({ "kind": if report.has_deadlock() { "deadlock" } else { "unfinished" } });
                 all["locks"] = json!(report);
             }

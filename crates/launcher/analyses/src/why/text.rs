@@ -58,6 +58,12 @@ impl Cause {
                     }
                 }
             }
+            Finding::HandledCrash(report) => {
+                lines.push("A process got a crash signal, and handled it but did not recover.".into());
+                lines.push(format!("To see how each process ended: {}", self.command_with(&["ps"], &[])));
+                lines.push(format!("To explain an end: {}", self.command_with(&["why"], &["--process", "N"])));
+                self.list_waits(report, detail, &mut lines);
+            }
             Finding::Hang(report) => {
                 if report.is_undecided() && !report.is_cut_short() {
                     lines.push("No crash: the program was killed, or its recording ends early.".into());

@@ -7,6 +7,7 @@ use relive_store::file_store::FileStore;
 use relive_store::ring::{Ring, Stale};
 use relive_trace::control::Control;
 use relive_trace::control::flight::Handling;
+use relive_trace::manifest::SavedFor;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -163,9 +164,13 @@ impl Saver {
         let target = create_beside(self.ring.trace())?;
         self.saved.push(target.clone());
         let (ring, cache, report) = (self.ring.clone(), self.cache.clone(), self.report);
+        let reason = match incident {
+            Incident::Crash | Incident::LateFailure | Incident::SlowHandler(_) => SavedFor::Crash,
+            Incident::Deadlock(_) => SavedFor::Deadlock,
+        };
         // A save waits for a cut, which the calling thread makes.
         self.thread = Some(thread::Builder::new().name("relive-save".to_owned()).spawn(move || {
-            report(&Notice::Saved(incident, save(&ring, &cache, target, moment)));
+            report(&Notice::Saved(incident, save(&ring, &cache, target, moment, reason)));
             drop(held);
         })?);
         Ok(())
@@ -176,8 +181,14 @@ impl Saver {
     }
 }
 
-fn save(ring: &Ring, cache: &Path, target: PathBuf, moment: u64) -> Result<(PathBuf, Option<Stale>), CutError> {
-    let stale = ring.save(&target, moment).inspect_err(|_| _ = fs::remove_dir_all(&target))?;
+fn save(
+    ring: &Ring,
+    cache: &Path,
+    target: PathBuf,
+    moment: u64,
+    reason: SavedFor,
+) -> Result<(PathBuf, Option<Stale>), CutError> {
+    let stale = ring.save(&target, moment, reason).inspect_err(|_| _ = fs::remove_dir_all(&target))?;
     // A command that opens the trace reports a damaged copy.
     FileStore::of(&target, cache).take_in(&target);
     Ok((target, stale))
