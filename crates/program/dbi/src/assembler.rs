@@ -186,10 +186,11 @@ impl<'a> Assembler<'a> {
         self.bytes(&[1]);
     }
 
-    /// Overwrites the four bytes at `offset`.
-    pub(crate) fn patch(&mut self, offset: usize, value: i32) {
-        if let Some(destination) = self.code.get_mut(offset..offset + 4).filter(|_| !self.full) {
-            destination.copy_from_slice(&value.to_le_bytes());
+    /// Overwrites the four bytes before the offset `end`. After an overflow it does nothing, because those bytes may
+    /// never have been written, and `end` may even be zero.
+    pub(crate) fn patch_before(&mut self, end: usize, value: i32) {
+        if !self.full {
+            self.code[end - 4..end].copy_from_slice(&value.to_le_bytes());
         }
     }
 
@@ -413,7 +414,7 @@ impl<'a> Assembler<'a> {
         }
         let distance = self.at - end;
         if !short {
-            self.patch(end - 4, distance as i32);
+            self.patch_before(end, distance as i32);
         } else if let Ok(distance) = i8::try_from(distance) {
             self.code[end - 1] = distance as u8;
         } else {

@@ -115,7 +115,7 @@ impl ColdCode<'_> {
                 FixupTarget::Back => back.wrapping_sub(start + end) as i32,
                 FixupTarget::Routine(number) => routines[usize::from(number)].wrapping_sub(address + end as u64) as i32,
             };
-            code.patch(start + end - 4, distance);
+            code.patch_before(start + end, distance);
         }
     }
 }

@@ -165,7 +165,7 @@ struct Translation<'a, 'w, H, T> {
     failed_guard: Option<FailedGuard>,
     /// The jump from the prologue into the self-check.
     into_check: Option<Forward>,
-    /// The offset of the displacement of each of the self-check's comparisons.
+    /// The offset at which each of the self-check's comparisons ends, with its displacement.
     compared: [u16; check::WORDS],
 }
 
@@ -251,7 +251,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
                 ExitKind::Native => unreachable!("an exit becomes native only here"),
             };
             let stub = first_stub - (number * EXIT_STUB_BYTES) as u64;
-            self.w.code.patch(jump_end as usize - 4, (stub - start - u64::from(jump_end)) as i32);
+            self.w.code.patch_before(jump_end as usize, (stub - start - u64::from(jump_end)) as i32);
             if matches!(exit.kind, ExitKind::Block(_)) && self.params.host.is_outside(exit.target) {
                 exit.kind = ExitKind::Native;
             }

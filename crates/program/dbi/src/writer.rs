@@ -110,7 +110,7 @@ impl<'a> Writer<'a> {
             let from = origin.from as usize;
             (self.ip, self.state) = (origin.ip, origin.state);
             self.mark();
-            self.code.patch(from - 4, (self.code.offset() - from) as i32);
+            self.code.patch_before(from, (self.code.offset() - from) as i32);
             part.emit(&mut self.code, from, self.routines);
         }
     }

@@ -67,13 +67,14 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         let mut leave = None;
         for (number, part) in parts(block).enumerate() {
             self.compare(number, &part);
+            let jump_start = self.w.code.offset();
             self.w.code.bytes(&[0x0F, 0x85, 0, 0, 0, 0]);
             let jump_end = self.w.code.offset();
             // Later mismatches jump to the first `jne`, which the unchanged flags send to the exit.
             if let Some(first) = leave {
-                self.w.code.patch(jump_end - 4, first as i32 - jump_end as i32);
+                self.w.code.patch_before(jump_end, first as i32 - jump_end as i32);
             } else {
-                leave = Some(jump_end - 6);
+                leave = Some(jump_start);
                 self.add_exit(ExitKind::Changed(jump_end as u32), block.start, block.start);
             }
         }
@@ -82,8 +83,8 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
     /// Emits the words that the comparisons refer to.
     pub(super) fn emit_expected_bytes(&mut self) {
         self.w.code.align(WORD as usize, 0);
-        for (part, at) in parts(self.block).zip(self.compared.map(usize::from)) {
-            self.w.code.patch(at, self.w.code.offset().wrapping_sub(at + 4) as i32);
+        for (part, end) in parts(self.block).zip(self.compared.map(usize::from)) {
+            self.w.code.patch_before(end, (self.w.code.offset() - end) as i32);
             self.w.code.literal(part.expected);
         }
     }
@@ -97,7 +98,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         let whole = part.below + part.above == 0;
         // cmp or xor rax, [rip + expected]
         code.bytes(&[0x48, if whole { 0x3B } else { 0x33 }, 0x05, 0, 0, 0, 0]);
-        self.compared[number] = (code.offset() - 4) as u16;
+        self.compared[number] = code.offset() as u16;
         if part.above > 0 {
             code.shift_left(Gpr::RAX, part.above);
         }

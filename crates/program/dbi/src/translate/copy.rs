@@ -88,7 +88,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         let from = self.w.code.offset();
         self.w.code.store(Operand::area(TARGET), Gpr::RCX);
         self.w.code.jump_through(Operand::area(LEAVE_LIGHT));
-        self.w.code.patch(from - 4, (self.w.code.offset() - from) as i32);
+        self.w.code.patch_before(from, (self.w.code.offset() - from) as i32);
         self.w.at_instruction((next - self.block.start) as u16);
         self.w.code.constant(Gpr::RCX, next);
     }

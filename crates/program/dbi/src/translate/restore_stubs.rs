@@ -51,7 +51,7 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
                 continue;
             }
             let (at, here) = (usize::from(out.handoff.at), self.w.code.offset());
-            self.w.code.patch(at, (here - at - 4) as i32);
+            self.w.code.patch_before(at + 4, (here - at - 4) as i32);
             self.w.unspill_at_exit(number as u16, State { spilled: out.handoff.spilled, ..State::EXACT });
             out.handoff.restore_stub = here as u16;
             out.kind = ExitKind::Block(self.w.code.linkable_branch(&[0xE9]));

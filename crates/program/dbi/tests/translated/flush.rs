@@ -162,6 +162,22 @@ fn a_single_thread_empties_a_full_cache_and_continues() {
 }
 
 #[test]
+fn a_cache_may_fill_up_anywhere_in_a_self_check() {
+    let f = long(4000);
+    let expected = f.call([0; 6]);
+    let engine = engine_in(memory(256 << 10, Distance::Far), TestHost::default(), Plain);
+    engine.watch(&f.range());
+    let mut thread = attach(engine);
+    // The blocks differ in size, so the last one finds another amount of room each time that the cache fills up.
+    while engine.usage().emptied < 100 {
+        let before = engine.usage().emptied;
+        assert_eq!(call(&mut thread, f, [0; 6]), expected);
+        assert!(engine.usage().emptied > before, "the function must not fit in the cache");
+    }
+    assert_eq!(*engine.host().lost.lock().unwrap(), []);
+}
+
+#[test]
 fn a_full_shared_cache_is_reported_and_the_thread_continues_natively() {
     let engine = engine_in(memory(256 << 10, Distance::Far), TestHost::default(), Greedy);
     let f = long(4000);
