@@ -165,6 +165,7 @@ impl Form {
     pub(crate) fn vary(&self, random: &mut Random) -> Vec<u8> {
         let mut form = self.clone();
         form.vary_operands(random);
+        form.avoid_stale_rsp();
         if !random.one_in(4) {
             form.attempt(|bytes| shorten(bytes, self.lead));
         }
@@ -213,6 +214,19 @@ impl Form {
                 });
             }
             _ => {}
+        }
+    }
+
+    /// Clears the X bit of an EVEX prefix if rsp is a register operand. The bit should have no effect there, and no
+    /// assembler sets it. But with it, AMD's family 26 usually reads rsp as it was before the last pushes and pops.
+    fn avoid_stale_rsp(&mut self) {
+        /// The prefix holds the bit inverted.
+        const NO_X: u8 = 0x40;
+        let instruction = decode(&self.bytes, 0);
+        let names_rsp =
+            (0..instruction.op_count()).any(|at| instruction.op_register(at).full_register() == Register::RSP);
+        if self.bytes[self.lead] == EVEX && names_rsp && !has_memory_operand(&instruction) {
+            self.bytes[self.lead + 1] |= NO_X;
         }
     }
 

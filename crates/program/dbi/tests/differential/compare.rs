@@ -63,7 +63,12 @@ impl Comparison<'_> {
             return Err(format!("nothing can be recovered at {address:#x}"));
         }
         self.state(&found.frame.context, found.ticks, &expected.context, step)?;
-        if found.frame.xmm == expected.xmm { Ok(()) } else { Err("the xmm registers differ".into()) }
+        let (found, _) = found.frame.xmm.as_chunks::<16>();
+        let (expected, _) = expected.xmm.as_chunks::<16>();
+        match (0..found.len()).find(|&number| found[number] != expected[number]) {
+            None => Ok(()),
+            Some(number) => Err(format!("xmm{number} is {:02x?} instead of {:02x?}", found[number], expected[number])),
+        }
     }
 
     /// The interruptions must find states of the native run, in their order.
