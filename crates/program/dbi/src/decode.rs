@@ -102,7 +102,9 @@ impl Block {
                 continue;
             }
             let at = (instruction.ip() - start) as usize;
-            let short = is_short_branch(instruction, &self.bytes[at..at + instruction.len()]);
+            let bytes = &self.bytes[at..at + instruction.len()];
+            correct_pause(instruction, bytes);
+            let short = is_short_branch(instruction, bytes);
             let flow = match if short { Err(Refusal::ShortOperand) } else { flow(instruction) } {
                 Ok(flow) => flow,
                 // End the block here. The refused instruction may never be reached.
@@ -224,6 +226,16 @@ fn is_ordinary(instruction: &Instruction) -> bool {
         && !instruction.is_ip_rel_memory_operand()
         && ![instruction.segment_prefix(), instruction.op0_register(), instruction.op1_register()]
             .contains(&Register::GS)
+}
+
+/// Turns a `pause` with REX.B into `xchg r8, rax`, which AMD's processors execute for it. Where it does pause, the exchange
+/// only keeps the two registers live. `bytes` end with the instruction.
+pub(crate) fn correct_pause(instruction: &mut Instruction, bytes: &[u8]) {
+    if instruction.code() == Code::Pause && matches!(bytes, [.., rex, _] if rex & 0xF1 == 0x41) {
+        instruction.set_code(Code::Xchg_r64_RAX);
+        instruction.set_op0_register(Register::R8);
+        instruction.set_op1_register(Register::RAX);
+    }
 }
 
 /// Whether the instruction writes to memory outside the current stack frame.

@@ -10,7 +10,7 @@
 //! raise an exception whose handler reads them.
 
 use super::{ALL, Live, NOTHING, effect};
-use crate::decode::{Flow, flow};
+use crate::decode::{Flow, correct_pause, flow};
 use crate::host::Host;
 use crate::register::{Gpr, GprSet};
 use iced_x86::{Decoder, DecoderOptions, InstructionInfoFactory};
@@ -83,12 +83,14 @@ impl Page {
         factory: &mut InstructionInfoFactory,
     ) -> Live {
         let Some(bytes) = self.bytes.get(start.wrapping_sub(self.start) as usize..self.length) else { return open };
-        for instruction in Decoder::with_ip(64, bytes, start, DecoderOptions::NONE) {
+        for mut instruction in Decoder::with_ip(64, bytes, start, DecoderOptions::NONE) {
             open = open.minus(paths.live);
             if open == NOTHING || self.steps == last_step {
                 break;
             }
             self.steps -= 1;
+            let end = (instruction.next_ip() - start) as usize;
+            correct_pause(&mut instruction, &bytes[..end]);
             let Ok(flow @ (Flow::Next | Flow::Conditional(_) | Flow::Jump(_))) = flow(&instruction) else { break };
             let effect = effect(&instruction, factory);
             paths.live = paths.live.or(open.minus(ALL.minus(effect.read)));
@@ -122,6 +124,12 @@ mod tests {
         page.bytes[..code.len()].copy_from_slice(&code);
         let live = page.live_at(0, &mut InstructionInfoFactory::new());
         assert_eq!(ALL.minus(live).registers.registers().collect::<Vec<_>>(), dead);
+    }
+
+    #[test]
+    fn a_pause_with_rex_b_may_read_rax() {
+        check(|code| code.pause().and_then(|()| code.mov(eax, 1)), &[Gpr::RAX]);
+        check(|code| code.db(&[0xF3, 0x41, 0x90]).and_then(|()| code.mov(eax, 1)), &[]);
     }
 
     #[test]

@@ -4,7 +4,8 @@
 //! No assembler emits these sequences. REX takes effect only directly before the opcode. Anywhere else it is ignored,
 //! and must not be mistaken for the opcode.
 
-use crate::process::{Code, run, words};
+use crate::process::{Code, Distance, attach, call, engine, run, words};
+use crate::tools::Greedy;
 
 /// An ignored segment prefix, and REX with no bits, with B, and with W, R and X.
 const PREFIXES: [u8; 4] = [0x3E, 0x40, 0x41, 0x4E];
@@ -72,4 +73,16 @@ fn a_rip_relative_jump_keeps_its_fs_prefix() {
     let f = Code::of_bytes(&[0x64, 0xFF, 0x25]);
     f.put(3, &i32::try_from(offset.wrapping_sub(f.0 as u64 + 7) as i64).expect("code is low").to_le_bytes());
     assert_eq!(run(f, [0; 6]), 7);
+}
+
+#[test]
+fn a_prefixed_pause_may_exchange_registers() {
+    let engine = engine(Distance::Near, Greedy);
+    let mut thread = attach(engine);
+    // With REX.B, AMD's processors execute `xchg r8, rax`, and Intel's pause.
+    for rex in [0x40, 0x41, 0x49] {
+        // mov eax, 1; mov r8d, 8; pause; mov eax, r8d; ret
+        let f = Code::of_bytes(&[0xB8, 1, 0, 0, 0, 0x41, 0xB8, 8, 0, 0, 0, 0xF3, rex, 0x90, 0x44, 0x89, 0xC0, 0xC3]);
+        assert_eq!(call(&mut thread, f, [0; 6]), f.call([0; 6]), "REX {rex:#x}");
+    }
 }
