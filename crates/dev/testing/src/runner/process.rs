@@ -66,7 +66,7 @@ pub(super) fn run(name: &str, tier: Tier, settings: &Settings) -> Result<Complet
     command.env("LC_ALL", "C.UTF-8").env_remove("LANGUAGE").env_remove("DEBUGINFOD_URLS");
     // An ordinary user's search path lacks the folders of `ip`, `chroot` and nginx.
     command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH")?));
-    reset_terminal_signals(&mut command);
+    reset_ignored_signals(&mut command);
     if tier == Tier::Long && !long() {
         // The seed has chosen this test, but only `RELIVE_LONG=1` installs its large packages.
         command.env_remove("RELIVE_TEST_STRICT");
@@ -88,13 +88,14 @@ pub(super) fn run(name: &str, tier: Tier, settings: &Settings) -> Result<Complet
     }
 }
 
-/// `nohup` and a shell's `&` make a process ignore these signals, with which tests end their programs.
+/// `nohup`, a shell's `&` and Python make a process ignore these signals. Tests end their programs with them, and the report
+/// of a divergence names an ignored signal.
 #[expect(unsafe_code, reason = "no safe function sets the action of a signal")]
-pub(crate) fn reset_terminal_signals(command: &mut Command) {
+pub(crate) fn reset_ignored_signals(command: &mut Command) {
     // SAFETY: the closure calls only `signal`, which is async-signal-safe, and installs no handler.
     unsafe {
         command.pre_exec(|| {
-            for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT] {
+            for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGXFSZ] {
                 libc::signal(signal, libc::SIG_DFL);
             }
             Ok(())
