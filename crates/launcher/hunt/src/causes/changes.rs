@@ -7,6 +7,7 @@ use crate::stalls::{self, Made};
 use crate::trials::{Stop, Verdict};
 use relive_trace::script::source;
 use relive_trace::stalls::{Action, Change, Kind, NEXT_INTERACTION, Visit};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The shortest stall is known to a tenth of its length, or to this.
@@ -29,10 +30,12 @@ pub struct ByChanges {
     pub clock_divisor: Option<u32>,
     /// The length of the last stall in the passing run.
     pub passes_with: Duration,
-    /// A wait of another thread that has expired during that stall, if it accounts for most of it.
+    /// A wait of another thread that has expired while that stall held its thread up, if it accounts for most of it.
     pub wait: Option<Visit>,
     /// A call of another process on the same object, which comes before the stalled call only in the failing run.
     pub overtaking: Option<Visit>,
+    /// The run could notice the length of its stalls, as in [`notices_time_after`].
+    is_timed: bool,
 }
 
 impl ByChanges {
@@ -40,9 +43,9 @@ impl ByChanges {
     pub(super) fn may_be_preemption(&self) -> bool {
         let is_switch = |made: &Made| {
             let is_at_clock = matches!(made.visit.kind, Kind::WallClock | Kind::OtherClock);
-            let is_short = |length| length < PREEMPTION_TIME && !is_at_clock;
+            let only_yields = |length| (length < PREEMPTION_TIME || !self.is_timed) && !is_at_clock;
             made.visit.location.ticket.is_some()
-                && made.stall().is_some_and(|length| self.needs_luck || is_short(length))
+                && made.stall().is_some_and(|length| self.needs_luck || only_yields(length))
         };
         self.wait.is_none_or(|wait| wait.limit_ns < RUNTIME_WAIT_NS)
             && self.overtaking.is_none()
@@ -114,6 +117,27 @@ fn likeliest_wait<'a>(visits: &[Visit], expired: impl Iterator<Item = &'a Visit>
         next.is_some_and(|it| it.kind == Kind::Wait)
     };
     expired.max_by_key(|wait| (!only_waits_again(wait), wait.limit_ns)).copied()
+}
+
+/// Whether a thread has read a clock or has had a wait expire since `stall` began. Otherwise the stall's length only decides
+/// how far the other threads get.
+fn notices_time_after(visits: &[Visit], stall: &Visit) -> bool {
+    visits.iter().any(|visit| match visit.kind {
+        Kind::WallClock | Kind::OtherClock => visit.start_ns >= stall.start_ns,
+        _ => visit.has_expired() && visit.end_ns >= stall.start_ns,
+    })
+}
+
+/// When the thread is seen to go on after `stall`. The kernel may run it long after the planned end.
+fn resumed_ns(visits: &[Visit], stall: &Visit) -> u64 {
+    let is_next = |visit: &&Visit| visit.location.thread == stall.location.thread && visit.start_ns > stall.start_ns;
+    let next = visits.iter().find(is_next).filter(|next| next.kind != Kind::Woken);
+    next.map_or(stall.end_ns, |next| next.start_ns)
+}
+
+/// The times at which `stall` has held up its thread, with as much of a further delay as the stall itself has taken.
+fn held_up(visits: &[Visit], stall: &Visit) -> RangeInclusive<u64> {
+    stall.start_ns..=resumed_ns(visits, stall).clamp(stall.end_ns, stall.end_ns + stall.length_ns())
 }
 
 impl Search<'_, '_> {
@@ -246,11 +270,12 @@ impl Search<'_, '_> {
     fn expired_wait(&self, stall: &Visit) -> Option<Visit> {
         let needed_ns = self.shorter.as_ref().map_or(0, |(length_ns, _)| *length_ns);
         let periodic = stalls::periodic_threads(&self.failing.visits);
+        let held_up = held_up(&self.failing.visits, stall);
         let has_expired_meanwhile = |wait: &&Visit| {
             wait.has_expired()
                 && !periodic.contains(&wait.location.thread)
                 && wait.location.thread != stall.location.thread
-                && (stall.start_ns..=stall.end_ns).contains(&wait.start_ns.saturating_add(wait.limit_ns))
+                && held_up.contains(&wait.start_ns.saturating_add(wait.limit_ns))
         };
         let expired: Vec<&Visit> = self.failing.visits.iter().filter(has_expired_meanwhile).collect();
         let is_beaten = |wait: &&Visit| {
@@ -267,11 +292,7 @@ impl Search<'_, '_> {
     fn overtaking_call(&self, stall: &Visit) -> Option<Visit> {
         let usual = &self.unchanged.visits;
         let usually_later = &usual[index_of(usual, stall)?..];
-        // The kernel may run the thread long after the planned end of its stall.
-        let is_next =
-            |visit: &&Visit| visit.location.thread == stall.location.thread && visit.start_ns > stall.start_ns;
-        let next = self.failing.visits.iter().find(is_next).filter(|next| next.kind != Kind::Woken);
-        let resumed_ns = next.map_or(stall.end_ns, |next| next.start_ns);
+        let resumed_ns = resumed_ns(&self.failing.visits, stall);
         let overtakes = |call: &&Visit| {
             matches!(
                 (call.kind, stall.kind),
@@ -290,6 +311,7 @@ impl Search<'_, '_> {
         let stall = made.last().filter(|last| last.stall().is_some()).map(|last| last.visit);
         let wait = stall.and_then(|stall| self.expired_wait(&stall));
         let overtaking = stall.and_then(|stall| self.overtaking_call(&stall));
+        let is_timed = made.first().is_some_and(|first| notices_time_after(&self.failing.visits, &first.visit));
         let (length_ns, passing) = self.shorter.unwrap_or((0, self.unchanged));
         let decider = Decider::Changes(ByChanges {
             made,
@@ -298,6 +320,7 @@ impl Search<'_, '_> {
             passes_with: Duration::from_nanos(length_ns),
             wait,
             overtaking,
+            is_timed,
         });
         Decided { decider, failing: self.failing.files, passing: passing.files }
     }
@@ -305,8 +328,33 @@ impl Search<'_, '_> {
 
 #[cfg(test)]
 mod tests {
-    use super::likeliest_wait;
+    use super::{held_up, likeliest_wait, notices_time_after};
     use relive_trace::stalls::{Kind, Location, Visit};
+
+    fn of_thread(thread: u32, kind: Kind, start_ns: u64, end_ns: u64) -> Visit {
+        Visit { kind, location: Location { thread, ..Location::default() }, start_ns, end_ns, ..Visit::default() }
+    }
+
+    #[test]
+    fn a_stall_lasts_until_the_kernel_runs_its_thread() {
+        let stall = of_thread(1, Kind::Release, 10, 200);
+        let with_next = |thread, at_ns| held_up(&[stall, of_thread(thread, Kind::Point, at_ns, at_ns)], &stall);
+        assert_eq!(with_next(1, 215), 10..=215);
+        assert_eq!(with_next(1, 5000), 10..=390, "the stall must account for half of the time");
+        assert_eq!(with_next(0, 215), 10..=200);
+    }
+
+    #[test]
+    fn only_a_clock_or_an_expired_wait_shows_the_length_of_a_stall() {
+        let stall = of_thread(1, Kind::AfterWake, 100, 170);
+        let notices = |other| notices_time_after(&[stall, other], &stall);
+        let wait = |limit_ns, end_ns| Visit { limit_ns, ..of_thread(0, Kind::Wait, 10, end_ns) };
+        assert!(notices(of_thread(0, Kind::OtherClock, 180, 180)));
+        assert!(notices(wait(120, 130)));
+        assert!(!notices(of_thread(0, Kind::OtherClock, 50, 50)));
+        assert!(!notices(wait(20, 30)));
+        assert!(!notices(wait(60_000, 180)));
+    }
 
     #[test]
     fn a_longer_wait_of_a_thread_that_only_waits_again_is_not_blamed() {
