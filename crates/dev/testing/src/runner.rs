@@ -8,7 +8,7 @@ mod process;
 mod selection;
 
 pub use inventory::submit;
-pub(crate) use process::reset_ignored_signals;
+pub(crate) use process::reset_signals;
 pub use process::skip;
 pub use selection::Tier;
 

@@ -97,7 +97,7 @@ pub fn run(command: Command, limits: &Limits) -> Ended {
 /// Like [`run`], and also stops and continues the command's processes at random moments.
 pub(super) fn run_with_stops(mut command: Command, limits: &Limits, stops: Option<Stops>) -> Ended {
     if limits.stop.is_some() {
-        crate::runner::reset_ignored_signals(&mut command);
+        crate::runner::reset_signals(&mut command);
     }
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
     let mut child = command.spawn().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));

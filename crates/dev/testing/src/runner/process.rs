@@ -66,7 +66,7 @@ pub(super) fn run(name: &str, tier: Tier, settings: &Settings) -> Result<Complet
     command.env("LC_ALL", "C.UTF-8").env_remove("LANGUAGE").env_remove("DEBUGINFOD_URLS");
     // An ordinary user's search path lacks the folders of `ip`, `chroot` and nginx.
     command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH")?));
-    reset_ignored_signals(&mut command);
+    reset_signals(&mut command);
     if tier == Tier::Long && !long() {
         // The seed has chosen this test, but only `RELIVE_LONG=1` installs its large packages.
         command.env_remove("RELIVE_TEST_STRICT");
@@ -88,16 +88,19 @@ pub(super) fn run(name: &str, tier: Tier, settings: &Settings) -> Result<Complet
     }
 }
 
-/// `nohup`, a shell's `&` and Python make a process ignore these signals. Tests end their programs with them, and the report
-/// of a divergence names an ignored signal.
+/// Starts `command` with no signal ignored or blocked. `nohup`, a shell's `&` and Python leave some ignored. But tests end
+/// their programs with signals, and the report of a divergence names any signal that is ignored or blocked.
 #[expect(unsafe_code, reason = "no safe function sets the action of a signal")]
-pub(crate) fn reset_ignored_signals(command: &mut Command) {
-    // SAFETY: the closure calls only `signal`, which is async-signal-safe, and installs no handler.
+pub(crate) fn reset_signals(command: &mut Command) {
+    let last = libc::SIGRTMAX();
+    // SAFETY: the closure calls only async-signal-safe functions, and installs no handler. A set of zeros is empty.
     unsafe {
-        command.pre_exec(|| {
-            for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGXFSZ] {
+        command.pre_exec(move || {
+            for signal in 1..=last {
                 libc::signal(signal, libc::SIG_DFL);
             }
+            let none: libc::sigset_t = std::mem::zeroed();
+            libc::sigprocmask(libc::SIG_SETMASK, &raw const none, std::ptr::null_mut());
             Ok(())
         });
     }
