@@ -34,7 +34,7 @@ pub struct ByChanges {
     pub wait: Option<Visit>,
     /// A call of another process on the same object, which comes before the stalled call only in the failing run.
     pub overtaking: Option<Visit>,
-    /// The run could notice the length of its stalls, as in [`notices_time_after`].
+    /// The failing run has read a clock, or has had a wait expire, since its first stall began.
     is_timed: bool,
 }
 
@@ -135,7 +135,8 @@ fn resumed_ns(visits: &[Visit], stall: &Visit) -> u64 {
     next.map_or(stall.end_ns, |next| next.start_ns)
 }
 
-/// The times at which `stall` has held up its thread, with as much of a further delay as the stall itself has taken.
+/// The time for which `stall` has held up its thread. If the thread went on late, that delay counts too, up to the length
+/// of the stall.
 fn held_up(visits: &[Visit], stall: &Visit) -> RangeInclusive<u64> {
     stall.start_ns..=resumed_ns(visits, stall).clamp(stall.end_ns, stall.end_ns + stall.length_ns())
 }
