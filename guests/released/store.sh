@@ -19,14 +19,13 @@ cp "$sysroot"/lib64/ld-linux-x86-64.so.2 "$sysroot"/lib64/lib[cm].so.6 "$conda"/
 sed 's/getrandom(\(.*\), 0)/getentropy(\1)/' "$here"/layout.c >layout.c
 gcc -s -O1 -pthread -o layout layout.c -Wl,--dynamic-linker=/tmp/demo/glibc/ld-linux-x86-64.so.2 \
     -Wl,--disable-new-dtags,-rpath,/tmp/demo/glibc
-gcc -shared -fPIC -o hide.so "$here"/without_avx512.c
 # A replay checks these times.
 touch -d @1000000000 layout glibc/*
 echo 'a line of input' >input
 for level; do
     case $level in sync | atomics) mode=$level ;; *) mode=race ;; esac
-    unshare -u sh -c 'hostname demo; exec "$@"' sh env -i PATH=/usr/bin:/bin HOME=/tmp/demo LD_PRELOAD=./hide.so \
-        ./relive record --level "$level" -o "$level" ./layout input "$mode" </dev/null | cat >"stored/$level.stdout"
+    unshare -u sh -c 'hostname demo; exec "$@"' sh env -i PATH=/usr/bin:/bin HOME=/tmp/demo \
+        ./relive record --cpu x86-64-v3 --level "$level" -o "$level" ./layout input "$mode" </dev/null | cat >"stored/$level.stdout"
     grep -q ^digest "stored/$level.stdout"
     ./relive pack "$level" -o "$level.relive"
     ./relive unpack "$level.relive" "stored/$level"

@@ -1,7 +1,7 @@
 //! Earlier releases record programs, and this build must open and replay their traces and packs.
 //!
-//! `cargo xtask released` builds the releases of `xtask/releases.txt`, and runs these tests. Only `stored` needs no
-//! such build.
+//! `cargo xtask released` builds the releases of `xtask/releases.txt`, and runs these tests. Only the stored
+//! traces need no such build.
 
 use relive_testing::mpi::Mpi;
 use relive_testing::runner::{Test, Tier, skip};
@@ -10,6 +10,8 @@ use relive_testing::timed::Ended;
 use relive_testing::{REPOSITORY, needs};
 
 const RELEASES: &str = include_str!("../../../../xtask/releases.txt");
+/// The first format for which `guests/released/store_job.sh` was run.
+const FIRST_STORED_JOB: u32 = 19;
 
 #[derive(Clone, Copy)]
 struct Release {
@@ -60,6 +62,12 @@ pub(crate) fn tests() -> Vec<Test> {
             stored(release);
             Ok(())
         }));
+        if release.format >= FIRST_STORED_JOB {
+            tests.push(Test::new(format!("released::{commit}::stored_job_and_recipe"), Tier::Full, move || {
+                stored_job_and_recipe(release);
+                Ok(())
+            }));
+        }
         for &(name, _, check) in CASES.iter().filter(|(_, since, _)| *since <= release.format) {
             tests.push(Test::new(format!("released::{commit}::{name}"), Tier::Long, move || {
                 needs::RELEASES.require();
@@ -122,6 +130,22 @@ fn stored(release: Release) {
         assert_eq!(relive_trace::manifest::Manifest::read(&site.path(trace)).unwrap().format, release.format);
         expect_replays(&site, trace, &site.run(&format!("cat {trace}.stdout")).expect_code(0));
     }
+}
+
+/// Replays the default trace of an MPI job that `guests/released/store_job.sh` has stored, and follows its recipe.
+fn stored_job_and_recipe(release: Release) {
+    let site = Mpi::Mpich.site();
+    let unpack = format!("tar --no-same-owner -xf \"$GUESTS\"/released/traces/{}-job.tar.xz", release.format);
+    let recorded = site.run(&format!("{unpack} && cat job.stdout")).expect_code(0);
+    assert_eq!(site.stats("job")["ranks"].as_array().unwrap().len(), 3);
+    // The trace has no copies of its libraries, which an update of the system may have replaced.
+    for part in ["", "--rank 0"] {
+        let replay = format!("mount --bind . /mnt && relive replay --allow-rebuilt {part} job");
+        let replayed = site.run(&format!("unshare --mount sh -c '{replay}'")).expect_code(0);
+        assert_eq!(replayed.text(), recorded.text(), "{}", replayed.stderr);
+    }
+    site.run("gcc -g -pthread -o eviction eviction.c").expect_code(0);
+    site.run("relive hunt --seed 1 --again recipe.json ./eviction").expect_code(66);
 }
 
 fn with_inputs(release: Release, arguments: &str, status: i32) {
