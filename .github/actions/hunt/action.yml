@@ -53,17 +53,26 @@ runs:
         RELIVE_HUNT_SHARD: ${{ inputs.shard }}
         RELIVE_HUNT_CPU: ${{ inputs.cpu }}
         RELIVE_HUNT_REDACT: ${{ inputs.redact }}
+    - id: cancelled
+      # A suite that hangs until the job's time limit leaves the trace of the test that hangs.
+      if: cancelled() && inputs.mode == 'keep-failed'
+      shell: bash
+      run: |
+        link=$RUNNER_TEMP/relive-unpacked
+        if [ -d "$link" ]; then bash "$GITHUB_ACTION_PATH/pack.sh" "$(readlink "$link")" 15s; fi
     - id: upload
       # A runner that tries a failed test again may pass.
-      if: (failure() || steps.hunt.outputs.kept != '') && steps.hunt.outputs.folder != ''
+      if: >-
+        (failure() || steps.hunt.outputs.kept != '') && steps.hunt.outputs.folder != ''
+        || cancelled() && steps.cancelled.outputs.folder != ''
       uses: actions/upload-artifact@v4
       # The upload fails if another job has used the name.
       continue-on-error: true
       with:
         name: ${{ inputs.name }}-${{ inputs.shard }}
-        path: ${{ steps.hunt.outputs.folder }}
-    - if: (success() || failure()) && steps.upload.outcome == 'failure'
+        path: ${{ steps.cancelled.outputs.folder || steps.hunt.outputs.folder }}
+    - if: always() && steps.upload.outcome == 'failure'
       uses: actions/upload-artifact@v4
       with:
-        name: ${{ steps.hunt.outputs.name }}-${{ inputs.shard }}
-        path: ${{ steps.hunt.outputs.folder }}
+        name: ${{ steps.cancelled.outputs.name || steps.hunt.outputs.name }}-${{ inputs.shard }}
+        path: ${{ steps.cancelled.outputs.folder || steps.hunt.outputs.folder }}

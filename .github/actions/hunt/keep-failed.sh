@@ -2,17 +2,15 @@
 # Runs a suite once, and packs and explains the traces of its failed tests. The exit status is that of the command.
 set -eu -o pipefail
 
-# A broken build fails all tests, and GitHub limits a summary to 1 MiB.
-TRACES_MAX=10
-REPORT_BYTES=20000
-
 command=$RELIVE_HUNT_COMMAND
 if [[ ! $command =~ [^[:space:]] ]]; then
     echo "keep-failed: the input command must not be empty" >&2
     exit 125
 fi
 work=$(mktemp -d "$RUNNER_TEMP/relive.XXXXXX")
-mkdir "$work/results" "$work/traces"
+mkdir "$work/results" "$work/traces" "$work/bin"
+# If the job is cancelled, as at its time limit, a later step finds the traces through this link.
+ln -sfn "$work" "$RUNNER_TEMP/relive-unpacked"
 
 words=("$(command -v relive)" record --keep-failed)
 if [ -n "$RELIVE_HUNT_CPU" ]; then words+=(--cpu "$RELIVE_HUNT_CPU"); fi
@@ -24,40 +22,19 @@ set +f
 unset "${!RELIVE_HUNT_@}"
 
 # Each runner splits a wrapper's words in its own way, so the wrapper is one file.
-export RELIVE_WRAPPER=$work/wrapper
+export RELIVE_WRAPPER=$work/bin/relive-wrapper
 printf '#!/bin/bash\nRELIVE_TRACE_DIR=%q exec %s -- "$@"\n' "$work/traces" "${words[*]@Q}" >"$RELIVE_WRAPPER"
 chmod +x "$RELIVE_WRAPPER"
+# Cargo and Go would split its path at a blank.
+if [[ $work == *[[:space:]]* ]]; then
+    PATH=$PATH:$work/bin
+    RELIVE_WRAPPER=relive-wrapper
+fi
 export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER=${CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER:-$RELIVE_WRAPPER}
 
 status=0
 bash -e -o pipefail -c "$command" || status=$?
 
-count=0
-for trace in "$work"/traces/*; do
-    if [ -L "$trace" ] || [ ! -d "$trace" ] || ((++count > TRACES_MAX)); then continue; fi
-    result=$work/results/${trace##*/}
-    # Each of these says why if it fails, and the other is still worth having.
-    {
-        echo "${trace##*/}"
-        timeout --verbose --kill-after 10s 2m relive why --short "$trace" || true
-        if [ -e "$trace/job.json" ]; then
-            for rank in "$trace"/rank-*; do
-                relive pack --quiet --rank "${rank##*-}" "$trace" -o "$result-${rank##*/}.relive" || true
-            done
-        else
-            relive pack --quiet "$trace" -o "$result.relive" || true
-        fi
-    } >"$result.txt" 2>&1
-    # The report has text of the program, which must not be Markdown.
-    {
-        printf '\n### relive: failed test %s\n\n' "$count"
-        head -c $REPORT_BYTES "$result.txt" | tr '\r' '\n' | sed 's/^/    /'
-    } >>"$GITHUB_STEP_SUMMARY"
-done
-if ((count > TRACES_MAX)); then
-    printf '\nrelive left out %s more failed tests.\n' $((count - TRACES_MAX)) >>"$GITHUB_STEP_SUMMARY"
-fi
-if ((count > 0)); then
-    printf 'kept=%s\nfolder=%s\nname=relive-%s-%s\n' $count "$work/results" "${GITHUB_JOB:-job}" "${work##*.}" >>"$GITHUB_OUTPUT"
-fi
+bash "$(dirname "${BASH_SOURCE[0]}")/pack.sh" "$work"
+rm "$RUNNER_TEMP/relive-unpacked"
 exit $status
