@@ -33,7 +33,7 @@ pub(crate) fn of_signal(signal: i32) -> u8 {
 pub(crate) fn with_exit_code(error: ProgramError) -> Error {
     let code = match &error {
         ProgramError::NotFound { .. } => NOT_FOUND,
-        ProgramError::NotExecutable { .. } => NOT_EXECUTABLE,
+        ProgramError::NotExecutable { .. } | ProgramError::NoInterpreter { .. } => NOT_EXECUTABLE,
         ProgramError::NotRecordable { .. } => return error.into(),
     };
     ExitWith { code, message: error.to_string() }.into()

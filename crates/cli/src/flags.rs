@@ -1,6 +1,7 @@
 //! The flags and value parsers that several commands have.
 
 use clap::Args;
+use std::time::Duration;
 
 /// The option of every command that replays an MPI job or a rank.
 #[derive(Clone, Copy, Debug, Default, Args)]
@@ -30,15 +31,30 @@ pub(crate) fn size(text: &str) -> Result<u64, String> {
     if bytes < MAX_SIZE_MIN_BYTES { Err("it must be at least 64K".to_owned()) } else { Ok(bytes) }
 }
 
-/// Parses a time such as `90s`, which must not be zero.
-pub(crate) fn positive_time(text: &str) -> Result<std::time::Duration, String> {
-    let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+/// Parses a time such as `90s` or `1h 30m`.
+pub(crate) fn time(text: &str) -> Result<Duration, String> {
+    // The parser takes `M` for months, which nobody means.
+    if text.split(|letter: char| !letter.is_alphabetic()).any(|unit| unit == "M") {
+        return Err("M is not a unit of time; use m for minutes".to_owned());
+    }
+    humantime::parse_duration(text).map_err(|error| error.to_string())
+}
+
+/// Like [`time`], for a time that must not be zero.
+pub(crate) fn positive_time(text: &str) -> Result<Duration, String> {
+    let time = time(text)?;
     if time.is_zero() { Err("it must be more than zero".to_owned()) } else { Ok(time) }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::size;
+    use super::{size, time};
+
+    #[test]
+    fn a_capital_m_is_no_time() {
+        assert_eq!(time("1h 10m").map(|time| time.as_secs()), Ok(4200));
+        assert!(time("10M").is_err() && time("1h10M5s").is_err());
+    }
 
     #[test]
     fn sizes_have_units() {

@@ -31,7 +31,9 @@ pub(crate) fn report(cut_off: &[CutOff], lost: u32, has_waited: bool) {
 /// Says that the recorded build runs, if the user has replaced or removed a binary since. With `offers_rebuilt` it
 /// names the flag for the new build.
 pub(crate) fn report_outdated(replayer: &Replayer, offers_rebuilt: bool) {
-    let outdated = replayer.outdated_files();
+    let mut outdated = replayer.outdated_files();
+    // A hunt runs its own copy of a Go test program, and removes it.
+    outdated.retain(|path| !path.iter().any(|part| part.to_string_lossy().starts_with(relive_store::HUNT_PREFIX)));
     let Some(first) = outdated.first() else { return };
     let name = first.display().to_string().replace(char::is_control, " ");
     let line = match outdated.len() {

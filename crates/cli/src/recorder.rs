@@ -15,10 +15,12 @@ use relive_binaries::ordered_accesses::{AccessLists, Declared, OrderedAccesses};
 use relive_control_block::level::Choice;
 use relive_control_block::limits::{Limit, Limits};
 use relive_processes::private_folder;
+use relive_processes::procfs::remove_stale_folders;
 use relive_processes::program::{Program, final_obstacle};
 use relive_session::mpi::Member;
 use relive_session::record::{Memory, RecordError, RecordOptions, Recorded, folder_bytes, record, record_rank};
-use relive_store::Store;
+use relive_store::removal::{TraceFolder, clear_trace};
+use relive_store::{HUNT_PREFIX, Store};
 use relive_trace::manifest::SyscallLevel;
 use relive_trace::manifest::{Hang, Level};
 use std::fs::{self, File, TryLockError};
@@ -30,7 +32,7 @@ const SAVE_CONTEXT: &str = "save the learned accesses";
 pub(crate) fn record_to_folder(options: &RecordArgs) -> Result<(PathBuf, u8)> {
     let create = || match &options.output {
         Some(folder) => create_named(folder),
-        None => Ok(Store::from_environment()?.create(&options.program[0])?),
+        None => Ok(TraceFolder::created(Store::from_environment()?.create(&options.program[0])?)),
     };
     let (folder, recorded) = record_and_report(options, None, create)?;
     Ok((folder, recorded.outcome.exit_status()))
@@ -40,7 +42,7 @@ pub(crate) fn record_to_folder(options: &RecordArgs) -> Result<(PathBuf, u8)> {
 pub(crate) fn record_run(options: &RecordArgs, trace: &Path, memory: &Memory) -> Result<Recorded> {
     let create = || {
         let created = private_folder::create(trace).and_then(|()| fs::canonicalize(trace));
-        created.with_context(|| format!("create trace folder {}", trace.display()))
+        created.map(TraceFolder::created).with_context(|| format!("create trace folder {}", trace.display()))
     };
     Ok(record_and_report(options, Some(memory), create)?.1)
 }
@@ -48,7 +50,7 @@ pub(crate) fn record_run(options: &RecordArgs, trace: &Path, memory: &Memory) ->
 fn record_and_report(
     options: &RecordArgs,
     memory: Option<&Memory>,
-    create: impl FnOnce() -> Result<PathBuf>,
+    create: impl FnOnce() -> Result<TraceFolder>,
 ) -> Result<(PathBuf, Recorded)> {
     let find = if syscall_level_of(options) == SyscallLevel::Never { Program::find } else { Program::find_any };
     let program = find(&options.program).map_err(with_exit_code)?;
@@ -76,7 +78,7 @@ pub(crate) fn record_into(
     program: &Program,
     member: Option<&Member>,
     memory: Option<&Memory>,
-    create: impl FnOnce() -> Result<PathBuf>,
+    create: impl FnOnce() -> Result<TraceFolder>,
 ) -> Result<(PathBuf, Recorded)> {
     let is_order_of_rank = member.is_some() && options.order_only;
     let level = if is_order_of_rank { Level::Sync } else { level_of(options)? };
@@ -88,7 +90,8 @@ pub(crate) fn record_into(
         Level::Sync | Level::Serial => OrderedAccesses::default(),
         Level::Atomics => load_ordered_accesses(&lists, program, options)?,
     };
-    let folder = create()?;
+    let created = create()?;
+    let folder = created.path.clone();
     let once = |ordered_accesses: &OrderedAccesses| {
         let empty = Memory::default();
         let options_of_session = RecordOptions {
@@ -123,7 +126,7 @@ pub(crate) fn record_into(
         };
         let recorded = recorded.map_err(|error| {
             if !matches!(error, RecordError::FolderInUse(_)) {
-                let _ = fs::remove_dir_all(&folder);
+                created.discard();
             }
             start_failure(error)
         })?;
@@ -133,7 +136,7 @@ pub(crate) fn record_into(
     if options.learn {
         learn::until_ordered(&mut ordered_accesses, &folder, recorded.ordered, options.quiet, |ordered_accesses| {
             lists.save(ordered_accesses).context(SAVE_CONTEXT)?;
-            clear_folder(&folder)?;
+            clear_trace(&folder).with_context(|| format!("empty trace folder {}", folder.display()))?;
             recorded = once(ordered_accesses)?;
             Ok(recorded.ordered)
         })?;
@@ -211,16 +214,6 @@ fn load_ordered_accesses(lists: &AccessLists, program: &Program, options: &Recor
         }
     }
     Ok(load_ordered_accesses.accesses)
-}
-
-/// Deletes the contents of `folder` before another recording.
-fn clear_folder(folder: &Path) -> Result<()> {
-    let fail = || format!("empty trace folder {}", folder.display());
-    for entry in fs::read_dir(folder).with_context(fail)? {
-        let path = entry.with_context(fail)?.path();
-        if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) }.with_context(fail)?;
-    }
-    Ok(())
 }
 
 /// Reports that a limit was reached. The program keeps running, so the user should know where the trace ends.
@@ -310,10 +303,11 @@ pub(crate) fn report_choice(choice: &Choice) {
 }
 
 /// Creates the trace folder that the user named, or accepts an existing empty one, and locks it until relive exits.
-/// Returns its canonical path.
-pub(crate) fn create_named(folder: &Path) -> Result<PathBuf> {
+/// The result has its canonical path.
+pub(crate) fn create_named(folder: &Path) -> Result<TraceFolder> {
     let fail = || format!("create trace folder {}", folder.display());
-    if fs::read_dir(folder).is_err() {
+    let is_new = fs::read_dir(folder).is_err();
+    if is_new {
         private_folder::create_all(folder).map_err(|cause| anyhow!("{}: {cause}; name another one", fail()))?;
     }
     let opened = File::open(folder).with_context(fail)?;
@@ -321,11 +315,13 @@ pub(crate) fn create_named(folder: &Path) -> Result<PathBuf> {
     if matches!(opened.try_lock(), Err(TryLockError::WouldBlock)) {
         return Err(RecordError::FolderInUse(folder.to_owned()).into());
     }
+    // A hunt that was killed has left its runs.
+    remove_stale_folders(folder, HUNT_PREFIX);
     if fs::read_dir(folder).with_context(fail)?.next().is_some() {
         bail!("{}: it exists and is not empty; name a new folder", fail());
     }
     std::mem::forget(opened);
-    fs::canonicalize(folder).with_context(fail)
+    Ok(TraceFolder { path: fs::canonicalize(folder).with_context(fail)?, is_new })
 }
 
 fn start_failure(error: RecordError) -> anyhow::Error {

@@ -13,7 +13,7 @@ use crate::detector::{self, ForHunt, Settings};
 use crate::exit::{self, ExitWith, OWN_FAILURE, with_exit_code};
 use crate::recorder::args::cpu_level;
 use crate::recorder::create_named;
-use crate::{embedded, message, mpi, output};
+use crate::{embedded, flags, message, mpi, output};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
@@ -31,8 +31,8 @@ use relive_processes::procfs::remove_stale_folders;
 use relive_processes::program::Program;
 use relive_session::mpi::Launcher;
 use relive_session::record::random_seed;
-use relive_store::Store;
 use relive_store::file_store::FileStore;
+use relive_store::{HUNT_PREFIX, Store};
 use report::{Catch, Why};
 use serde_json::{Value, json};
 use std::ffi::OsString;
@@ -47,8 +47,6 @@ const DEFAULT_TIMEOUT: &str = "60s";
 const DEFAULT_MAX_STALL: &str = "500ms";
 const VARIATIONS: [(&str, Variation); 3] =
     [("reads", Variation::Reads), ("folders", Variation::Folders), ("clock", Variation::Clock)];
-/// The prefix of the folder that holds the runs. The process id follows.
-const SCRATCH_PREFIX: &str = ".hunt.";
 
 /// Arguments of `relive hunt`.
 #[derive(Debug, Args)]
@@ -65,10 +63,10 @@ pub(crate) struct HuntArgs {
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     runs: Option<u64>,
     /// End after this time, such as 90s or 10m, but finish the first run and one that seems to hang; --why gets what is left, and at least a quarter of it
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = flags::time)]
     time: Option<Duration>,
     /// Count a run as failed if it takes longer than this, unless only its strategy has slowed it
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, default_value = DEFAULT_TIMEOUT)]
+    #[arg(long, value_name = "TIME", value_parser = flags::positive_time, default_value = DEFAULT_TIMEOUT)]
     timeout: Duration,
     /// Stall the threads and processes of a run for at most this long in all, to outlast sleeps and time limits; 0 for no stalls
     #[arg(long, value_name = "TIME", value_parser = max_stall, default_value = DEFAULT_MAX_STALL)]
@@ -135,7 +133,7 @@ pub(crate) struct HuntArgs {
 }
 
 fn max_stall(text: &str) -> Result<Duration> {
-    let time = if text == "0" { Duration::ZERO } else { humantime::parse_duration(text)? };
+    let time = if text == "0" { Duration::ZERO } else { flags::time(text).map_err(anyhow::Error::msg)? };
     if time > Duration::from_hours(1) {
         bail!("the most is one hour");
     }
@@ -193,12 +191,12 @@ pub(super) fn run(options: &HuntArgs) -> Result<u8> {
     }
     // An error in a suppressions file must not pass for an analysis without races.
     detector::report_options(&options.detector_settings())?;
-    let is_new = options.output.as_ref().is_some_and(|folder| !folder.exists());
-    let named = options.output.as_deref().map(create_named).transpose()?;
+    let output = options.output.as_deref().map(create_named).transpose()?;
+    let named = output.as_ref().map(|folder| folder.path.clone());
     // The trace is moved to its folder at the end, so the runs must be on the same file system.
     let home = named.clone().map_or_else(|| Store::from_environment().map(|store| store.root().to_owned()), Ok)?;
-    remove_stale_folders(&home, SCRATCH_PREFIX);
-    let scratch = std::path::absolute(&home)?.join(format!("{SCRATCH_PREFIX}{}", std::process::id()));
+    remove_stale_folders(&home, HUNT_PREFIX);
+    let scratch = std::path::absolute(&home)?.join(format!("{HUNT_PREFIX}{}", std::process::id()));
     let created = private_folder::create_all(&scratch);
     created.with_context(|| format!("create folder {}", scratch.display()))?;
     let status = hunt_in(&scratch, named.as_deref(), options);
@@ -207,9 +205,8 @@ pub(super) fn run(options: &HuntArgs) -> Result<u8> {
     if let Ok(files) = files {
         files.remove_unused();
     }
-    if is_new {
-        // This fails if the folder now holds a trace.
-        let _ = fs::remove_dir(&home);
+    if let Some(folder) = output {
+        folder.remove_if_unused();
     }
     status
 }
@@ -250,7 +247,11 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
     if let (Some(programs), false) = (&programs, options.quiet) {
         message::say(format_args!("the tests are built; each run starts only {}", programs.names.join(", then ")));
     }
+    let redacted = programs.iter().flat_map(|programs| programs.carriers_of(&options.redact_env));
+    let record_options =
+        [record_options.clone(), redacted.map(|name| format!("--redact-env={name}").into()).collect()].concat();
     let settings = HuntOptions {
+        record_options: &record_options,
         command: programs.as_ref().map_or(settings.command, TestPrograms::command),
         test_programs: programs.as_ref(),
         time: options.time.map(|time| time.saturating_sub(start.elapsed())),

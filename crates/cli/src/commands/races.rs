@@ -53,7 +53,7 @@ pub(crate) struct RacesArgs {
     #[arg(long, value_name = "FILE")]
     learnt: Option<PathBuf>,
     /// Stop after this time, such as 90s or 10m, and report what was found so far; so does Ctrl-C
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = crate::flags::time)]
     time: Option<Duration>,
     /// What a hunt wants analysed; prints its findings in place of the report
     #[arg(long, hide = true, conflicts_with = "format")]

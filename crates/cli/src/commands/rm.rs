@@ -41,6 +41,9 @@ pub(super) fn run(options: &RmArgs) -> Result<u8> {
             if let Ok(files) = files {
                 files.remove_unused();
             }
+            if path.exists() {
+                message::say(format_args!("{} stays, with the files that are not part of the trace", path.display()));
+            }
             removed.push(path);
             Ok(())
         });

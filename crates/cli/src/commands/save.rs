@@ -8,6 +8,7 @@ use relive_session::record::flight::create_beside;
 use relive_session::record::folder_bytes;
 use relive_store::Store;
 use relive_store::file_store::FileStore;
+use relive_store::removal::TraceFolder;
 use relive_store::ring::Ring;
 use relive_trace::manifest::SavedFor;
 use std::path::{Path, PathBuf};
@@ -52,14 +53,13 @@ pub(super) fn run(options: &SaveArgs) -> Result<u8> {
     if !ring.has_recorder() {
         bail!("{}: it is not being recorded with --keep-last; use the trace as it is", fail());
     }
-    let target = match &options.output {
+    let created = match &options.output {
         Some(folder) => create_named(folder)?,
-        None => create_beside(&trace).with_context(fail)?,
+        None => TraceFolder::created(create_beside(&trace).with_context(fail)?),
     };
-    let stale = ring
-        .save(&target, u64::MAX, SavedFor::Request)
-        .inspect_err(|_| _ = std::fs::remove_dir_all(&target))
-        .with_context(fail)?;
+    let target = created.path.clone();
+    let stale =
+        ring.save(&target, u64::MAX, SavedFor::Request).inspect_err(|_| created.discard()).with_context(fail)?;
     FileStore::of(&target, &embedded::cache_folder()?).take_in(&target).iter().for_each(message::say);
     let size = output::bytes(folder_bytes(&target));
     match stale {

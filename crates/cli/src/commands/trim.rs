@@ -9,6 +9,7 @@ use clap::Args;
 use relive_session::record::folder_bytes;
 use relive_session::replay::trimming::TrimError;
 use relive_session::replay::{Allow, Replayer};
+use relive_store::removal::clear_trace;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -41,8 +42,14 @@ pub(super) fn run(options: &TrimArgs) -> Result<u8> {
     let allow = Allow { processor: options.allow_processor, ..Allow::default() };
     let replayer = Replayer::open(&folder, &embedded::runtime()?, allow)?;
     let replayer = if options.quiet { replayer } else { replayer.showing_progress(message::status) };
-    let target = create_named(&options.output)?;
-    match replayer.trim(options.keep_last, &target).inspect_err(|_| _ = std::fs::remove_dir_all(&target)) {
+    let created = create_named(&options.output)?;
+    let target = created.path.clone();
+    let trimmed = replayer.trim(options.keep_last, &target);
+    if trimmed.is_err() {
+        let _ = clear_trace(&target);
+        created.remove_if_unused();
+    }
+    match trimmed {
         Err(TrimError::Interrupted(signal)) => return Ok(exit::of_signal(signal)),
         trimmed => trimmed.with_context(|| format!("trim {}", folder.display()))?,
     }

@@ -20,7 +20,7 @@ pub(crate) struct ViewArgs {
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     /// In a run of more than 200,000 events, show single events from this time on, such as 1500ms [default: the last]
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = crate::flags::time)]
     from: Option<Duration>,
     /// Do not mark data races, which takes a run of the race detector unless `relive races` has analysed the trace
     #[arg(long)]

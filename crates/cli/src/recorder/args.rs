@@ -131,7 +131,7 @@ pub(crate) struct RecordArgs {
     #[arg(long, hide = true, value_parser = positive_time)]
     pub(crate) mark_every: Option<Duration>,
     /// Stop recording after this time, such as 90s or 10m; the program keeps running
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = crate::flags::time)]
     pub(crate) duration: Option<Duration>,
     /// Stop recording when the trace reaches this size, such as 500M or 2G; the program keeps running
     ///

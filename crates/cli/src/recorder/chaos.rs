@@ -18,7 +18,7 @@ pub(crate) struct ChaosArgs {
     #[arg(long, value_name = "S", requires = "chaos")]
     seed: Option<u64>,
     /// With --chaos, kill the program after this time
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "chaos")]
+    #[arg(long, value_name = "TIME", value_parser = crate::flags::positive_time, requires = "chaos")]
     timeout: Option<Duration>,
     /// With --chaos, end some waits on condition variables and futexes without a wake-up
     #[arg(long, requires = "chaos")]
@@ -29,6 +29,8 @@ pub(crate) struct ChaosArgs {
     /// The folder with the matches that each rank must repeat; a hunt passes it to the ranks
     #[arg(long, hide = true, requires = "chaos")]
     choices: Option<std::ffi::OsString>,
+    #[arg(skip)]
+    hunt: Option<u32>,
     #[arg(skip)]
     plan: Plan,
 }
@@ -44,6 +46,7 @@ impl ChaosArgs {
             seed: Some(request.seed),
             timeout: Some(request.timeout),
             choices: request.plan.choices.clone(),
+            hunt: Some(request.hunt),
             plan: request.plan.clone(),
             ..*self
         }
@@ -57,6 +60,7 @@ impl ChaosArgs {
             timeout: self.timeout,
             wakes_spuriously: self.spurious_wakeups,
             probe: probe.map(|relive| vec![relive.into(), "locks".into(), "--for-hunt".into()]).unwrap_or_default(),
+            hunt: self.hunt,
             plan: Plan { choices: self.choices.clone(), ..self.plan.clone() },
         })
     }

@@ -1,5 +1,9 @@
 //! `relive record --keep-failed`, alone and under test runners.
 
+pub(crate) mod builds;
+mod interference;
+mod own_files;
+
 use relive_testing::site::Site;
 use relive_testing::{REPOSITORY, needs};
 
@@ -148,4 +152,23 @@ fn the_action_packs_and_explains_each_failure() {
     assert!(summary.lines().skip(3).all(|line| line.starts_with("    ")), "{summary}");
     let in_results = ". ./outputs && cd $folder && relive unpack b-thread-1.relive && ! grep -r swordfish .";
     site.run(&format!("{in_results} && relive replay b-thread-1.relive")).expect_code(139);
+}
+
+#[test(full)]
+fn the_action_works_in_a_folder_with_a_blank_and_packs_after_a_cancellation() {
+    let site = Site::new().with_variable("ACTION", &format!("{REPOSITORY}/.github/actions/hunt"));
+    let setting = "export RELIVE_HUNT_OPTIONS= RELIVE_HUNT_REDACT= RELIVE_HUNT_CPU= RUNNER_TEMP=\"$PWD/my runner\" \
+                   GITHUB_OUTPUT=$PWD/outputs GITHUB_STEP_SUMMARY=$PWD/summary CARGO_TARGET_DIR=target";
+    site.write("Cargo.toml", "[workspace]\n[package]\nname = 'suite'\nedition = '2024'\n[lib]\npath = 'lib.rs'\n");
+    site.write("lib.rs", "#[test] fn passes() {}");
+    site.write("hangs.sh", "echo $PPID >pipe; exec sleep 600");
+    let act = "bash \"$ACTION\"/keep-failed.sh";
+    site.run(&format!("{setting}; mkdir 'my runner'; RELIVE_HUNT_COMMAND='cargo test --offline --lib' {act}"))
+        .expect_code(0);
+    let cancel =
+        format!("RELIVE_HUNT_COMMAND='$RELIVE_WRAPPER sh hangs.sh' {act} & read recorder <pipe; kill -9 $! $recorder");
+    let pack = "bash \"$ACTION\"/pack.sh \"$(readlink \"$RUNNER_TEMP\"/relive-unpacked)\"";
+    let listed =
+        stdout(&site, &format!("{setting}; mkfifo pipe; {cancel}; wait; {pack} && ls \"$RUNNER_TEMP\"/*.*/results"), 0);
+    assert!(listed.contains("sh-hangs.sh-1.relive"), "{listed}");
 }

@@ -69,5 +69,8 @@ mod why;
 const RELIVE: &str = env!("CARGO_BIN_EXE_relive");
 
 fn main() -> std::process::ExitCode {
-    run_tests!(|| released::tests().into_iter().chain(languages::tests()).chain(search::tests()).collect())
+    run_tests!(|| {
+        let tables = released::tests().into_iter().chain(keep_failed::builds::tests());
+        tables.chain(languages::tests()).chain(search::tests()).collect()
+    })
 }

@@ -103,6 +103,12 @@ pub const SANITIZERS: Need = probed(
     "gcc -shared -x c /dev/null -lasan -ltsan -lubsan -o /dev/null",
     Install("libasan, libtsan and libubsan"),
 );
+/// clang, and the runtimes of its sanitizers.
+pub const CLANG_SANITIZERS: Need = probed(
+    "clang's sanitizers",
+    "echo 'int main() {}' | clang -fsanitize=memory -x c - -o /dev/null",
+    Install("clang and libclang-rt-dev"),
+);
 /// Open MPI, under Debian's names.
 pub const OPEN_MPI: Need = probed(
     "mpicc.openmpi and mpirun.openmpi",

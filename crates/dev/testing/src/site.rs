@@ -59,13 +59,13 @@ impl Site {
         } else {
             command.args(["-c", line]);
         }
-        command.current_dir(self.folder.path()).envs(self.variables.clone()).env_remove("RUST_BACKTRACE");
+        command.current_dir(self.folder.path()).env_remove("RUST_BACKTRACE");
         let binaries = Path::new(crate::binary()).parent().expect("its folder").display();
         command.env("PATH", format!("{binaries}:{}", std::env::var("PATH").expect("a search path")));
         command.env("REPOSITORY", REPOSITORY).env("GUESTS", format!("{REPOSITORY}/guests"));
         // With a shared `TMPDIR`, concurrent Open MPI launchers would race for a session directory of the same name.
         command.env("TMPDIR", self.folder.path()).env("RELIVE_TRACE_DIR", self.path("store"));
-        timed::start(&mut command)
+        timed::start(command.envs(self.variables.clone()))
     }
 
     /// Runs a shell command to its end. relive itself must not panic; the recorded program may.

@@ -15,7 +15,7 @@ pub use module::{Language, Module, Role};
 pub use verdict::{Level, Verdict};
 
 use crate::ordered_accesses::declared::{self, FileAtomics, Incomplete};
-use relive_processes::program::{Program, ProgramError};
+use relive_processes::program::{Program, ProgramError, checks_leaks};
 use search::Search;
 use serde::Serialize;
 use std::collections::{BTreeSet, VecDeque};
@@ -116,6 +116,9 @@ pub fn check_program(name: &OsString) -> Result<ProgramReport, DoctorError> {
         let certain = atomics.first().map_or(0, |(_, found)| found.certain);
         verdict::verdicts_for(not_recordable, &modules, &missing, certain as u64, atomics_complete)
     };
+    if not_recordable.is_none() && checks_leaks(&path) {
+        verdicts.push(verdict::of_leak_check());
+    }
     verdicts.extend(verdict::of_atomics_level(atomics_complete, &incomplete));
     verdicts.sort_by_key(|verdict| std::cmp::Reverse(verdict.level));
     let program = path.to_string_lossy().into_owned();

@@ -2,8 +2,11 @@
 //!
 //! The traces of all runs lie side by side, so they share their saved copies even if the cache is on another mount.
 
-use std::fs;
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io;
 use std::path::PathBuf;
+use std::process::Command;
 
 /// The files of a run: paths that differ from this one in their extension.
 #[derive(Clone, Debug, Default)]
@@ -22,6 +25,16 @@ impl RunFiles {
     /// What the race analysis has printed.
     pub(super) fn races(&self) -> PathBuf {
         self.0.with_extension("races")
+    }
+
+    /// The user's check, which reads the run's standard output, and adds to its standard error.
+    pub(super) fn check(&self, script: &OsStr) -> io::Result<Command> {
+        let [stdout, stderr] = self.output();
+        let said = File::options().append(true).open(stderr)?;
+        let mut command = Command::new("/bin/sh");
+        command.arg("-c").arg(script).stdin(File::open(stdout)?);
+        command.stdout(said.try_clone()?).stderr(said);
+        Ok(command)
     }
 
     /// Ignores errors: the hunt's caller removes the whole scratch folder later, and reports it if that fails.

@@ -8,27 +8,28 @@ use super::script::{Given, Script};
 use super::shared_file::SharedFile;
 use super::stalls::{self, Made};
 use super::trials::Stop;
+use super::trouble::Finished;
 use super::{Failure, Found, HuntError, HuntOptions, NoTest, wait};
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::{Outcome, SupervisedChild};
-use relive_processes::procfs;
+use relive_processes::{procfs, wrapper};
 use relive_session::mpi::JobTrace;
 use relive_session::record::Plan;
-use relive_store::data_file::Series;
-use relive_trace::bytes::read_file_header;
+use relive_trace::interference;
 use relive_trace::job::{rank_folder, ranks_in};
-use relive_trace::layout::{FileHeader, end, stop};
-use relive_trace::manifest::{self, Chaos, FileEntry, Hang, Manifest, State};
+use relive_trace::manifest::{self, Chaos, Hang, Manifest, State};
 use relive_trace::script::ThreadRun;
 use relive_trace::stalls::{Change, Kind, Visit};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io;
 use std::os::fd::BorrowedFd;
-use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
+
+/// The exit status for a failure of relive itself.
+const OWN_FAILURE: u8 = 125;
 
 /// What a run is to be.
 #[derive(Debug)]
@@ -98,17 +99,6 @@ enum Worker {
     Other(SupervisedChild),
 }
 
-/// Whether the trace in `folder` lacks a process, or the end of one that did not outlive the first.
-fn is_partial(folder: &Path, manifest: &Manifest) -> bool {
-    let has_stopped = |file: &FileEntry| {
-        let mut head = [0; size_of::<FileHeader>()];
-        let read = File::open(Series::Recorded.path(folder, file.process)).and_then(|mut it| it.read_exact(&mut head));
-        let header = read.ok().and(read_file_header(&head));
-        header.is_some_and(|header| header.end == end::STOPPED && header.stop_reason != stop::CLOSED)
-    };
-    manifest.lost_processes > 0 || manifest.files.iter().any(has_stopped)
-}
-
 impl Job {
     /// Starts the recording.
     pub(super) fn start(
@@ -124,6 +114,7 @@ impl Job {
         let request = Request {
             trace: plan.files.trace().into(),
             output: plan.files.output().map(Into::into),
+            hunt: std::process::id(),
             seed,
             timeout,
             plan: Plan {
@@ -199,7 +190,7 @@ impl Job {
         match (failure, options.check) {
             (Some(failure), _) => Ok(Progress::Failed(failure)),
             (None, Some(check)) if self.stage == Stage::Record => {
-                self.begin(Stage::Check, &mut self.check(check.as_ref())?, options.timeout, blocked)?;
+                self.begin(Stage::Check, &mut self.files.check(check)?, options.timeout, blocked)?;
                 Ok(Progress::Busy)
             }
             (None, _) => Ok(Progress::Passed),
@@ -241,6 +232,7 @@ impl Job {
         time: Duration,
         blocked: &BlockedSignals,
     ) -> io::Result<()> {
+        wrapper::tie(command);
         let child = blocked.with_original_state(|| command.spawn())?;
         self.worker = Some(Worker::Other(SupervisedChild::new(child)?));
         self.stage = stage;
@@ -320,14 +312,19 @@ impl Job {
         }
     }
 
-    /// Whether the finished recording, or that of a rank, lacks a part of the run.
-    fn is_partial(&self) -> bool {
+    /// The finished recording, or that of each rank.
+    fn finished(&self) -> Vec<Finished> {
         let trace = self.files.trace();
-        if let Some(manifest) = &self.manifest {
-            return is_partial(&trace, manifest);
+        if let Some(manifest) = self.manifest.clone() {
+            return vec![Finished { folder: trace, manifest }];
         }
-        let mut ranks = ranks_in(&trace).into_iter().map(|rank| rank_folder(&trace, rank));
-        ranks.any(|folder| Manifest::read(&folder).is_ok_and(|manifest| is_partial(&folder, &manifest)))
+        let ranks = ranks_in(&trace).into_iter().map(|rank| rank_folder(&trace, rank));
+        ranks.filter_map(|folder| Some(Finished { manifest: Manifest::read(&folder).ok()?, folder })).collect()
+    }
+
+    /// What the first interference of this kind was in the finished recording.
+    pub(super) fn interference(&self, kind: interference::Kind) -> Option<String> {
+        self.finished().iter().find_map(|finished| finished.interference(kind))
     }
 
     /// Reads how the program ended from the manifest, because the recorder's exit status may be its own.
@@ -335,7 +332,9 @@ impl Job {
         let Some((outcome, chaos)) = self.read_ending() else {
             let message = self.own_lines()?.pop();
             let message = message.unwrap_or_else(|| "record a run: the recorder ended without a trace".to_owned());
-            return Err(HuntError::Record { status: recorder.exit_status(), message });
+            // After an incomplete trace the recorder still exits with the program's status.
+            let status = if recorder.exit_status() > OWN_FAILURE { recorder.exit_status() } else { OWN_FAILURE };
+            return Err(HuntError::Record { status, message });
         };
         self.chaos = chaos;
         Ok(match (self.chaos.hang, outcome) {
@@ -354,14 +353,26 @@ impl Job {
         Ok(said.lines().filter_map(|line| Some(line.strip_prefix("relive: ")?.to_owned())).collect())
     }
 
-    /// Refuses a verdict that says nothing about the program: no test has run, or a passing run was not recorded to its
-    /// end.
+    /// Refuses a verdict that says nothing about the program: no test has run, a program could not be recorded, relive
+    /// itself was in trouble, or a passing run was not recorded to its end.
     pub(super) fn check_verdict(
         &self,
         progress: &Progress,
         options: &HuntOptions<'_>,
         signs: &KnownSigns,
     ) -> Result<(), HuntError> {
+        if !matches!(progress, Progress::Passed | Progress::Failed(_)) {
+            return Ok(());
+        }
+        let finished = self.finished();
+        if let Some(why) = finished.iter().find_map(|it| it.interference(interference::Kind::Sanitizer)) {
+            return Err(HuntError::NotRecordable(why));
+        }
+        if matches!(progress, Progress::Failed(_))
+            && let Some(why) = finished.iter().find_map(Finished::own_trouble)
+        {
+            return Err(HuntError::OwnTrouble { run: self.run, why });
+        }
         let status = match *progress {
             Progress::Passed => 0,
             Progress::Failed(Failure::Ended(outcome @ Outcome::Exited(_))) => outcome.exit_status(),
@@ -373,23 +384,13 @@ impl Job {
                 return Err(HuntError::NoTest(no_test));
             }
         }
-        if matches!(progress, Progress::Passed) && self.is_partial() {
+        if matches!(progress, Progress::Passed) && finished.iter().any(Finished::is_partial) {
             let mut said = self.own_lines()?;
             let line = said.iter().position(|line| line.starts_with("recording ")).map(|at| said.remove(at));
             let why = line.or(said.pop()).unwrap_or_else(|| "`relive record --chaos` shows why".to_owned());
             return Err(HuntError::Partial { run: self.run, why });
         }
         Ok(())
-    }
-
-    /// The user's check, which reads the program's standard output.
-    fn check(&self, script: &Path) -> io::Result<Command> {
-        let [stdout, stderr] = self.files.output();
-        let said = File::options().append(true).open(stderr)?;
-        let mut command = Command::new("/bin/sh");
-        command.arg("-c").arg(script).stdin(File::open(stdout)?);
-        command.stdout(said.try_clone()?).stderr(said);
-        Ok(command)
     }
 
     /// Starts an analysis, which is ended after `time`.

@@ -29,6 +29,8 @@ pub struct Request {
     pub trace: OsString,
     /// The empty files for the standard output and the standard error, of the program and of the launcher.
     pub output: [OsString; 2],
+    /// The process id of the hunt.
+    pub hunt: u32,
     /// The seed.
     pub seed: u64,
     /// The program is killed after this time.

@@ -9,9 +9,11 @@ pub mod again;
 mod budget;
 mod causes;
 pub mod choices;
+mod control;
 mod costs;
 mod differences;
 mod edits;
+mod error;
 mod files;
 mod findings;
 mod inspect;
@@ -32,12 +34,15 @@ mod shrink;
 mod stalls;
 mod test_programs;
 mod trials;
+mod trouble;
 mod visit;
 mod windows;
 
 use budget::Budget;
 pub use causes::{ByChanges, ByInput, Decided, Decider, Source, explain};
+use control::Control;
 pub use costs::Costs;
+pub use error::HuntError;
 use findings::Conclusion;
 pub use findings::Findings;
 pub use inspect::{InspectError, compare};
@@ -50,6 +55,7 @@ use planner::Planner;
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::Outcome;
 use relive_session::record::Plan;
+use relive_trace::interference::Kind;
 use relive_trace::manifest::Chaos;
 use relive_trace::script::ThreadRun;
 use runners::KnownSigns;
@@ -62,6 +68,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 pub use test_programs::TestPrograms;
+use trials::Stop;
 
 /// How often the time limits are checked.
 const TICK: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
@@ -196,6 +203,8 @@ pub struct Summary {
     pub places: Vec<again::Reach>,
     /// Where the failed run was held.
     pub holds: Vec<String>,
+    /// Some run has passed without its sanitizer's leak check.
+    lacks_leak_check: bool,
     longest_run: Duration,
     most_cpu_time: Duration,
 }
@@ -220,44 +229,6 @@ pub enum Hunted {
     Found(Box<Found>),
     /// The user ended the hunt with this signal.
     Interrupted(i32),
-}
-
-/// Why a hunt could not go on.
-#[derive(Debug, thiserror::Error)]
-pub enum HuntError {
-    /// A process or a file of a run could not be created.
-    #[error("start a run: {0}")]
-    Start(#[from] io::Error),
-    /// The command is a test runner that has run no test.
-    #[error("hunt: {0}")]
-    NoTest(NoTest),
-    /// Under `--again`, this tool has failed before the test started.
-    #[error("hunt again: {0} failed before the recipe's program started; run the command without relive to see why")]
-    NotStarted(String),
-    /// A run has passed, but a part of it ran without the scheduler, and a failure there would not have replayed.
-    #[error("hunt: run {run} passed, but was recorded only in part: {why}")]
-    Partial {
-        /// The number of the run.
-        run: u64,
-        /// What the runtime has said, or else what to do.
-        why: String,
-    },
-    /// The race analysis has claimed a verdict, but its result cannot be read.
-    #[error("read the race analysis of run {run}: {cause}")]
-    Findings {
-        /// The number of the run.
-        run: u64,
-        /// What is wrong with the result.
-        cause: serde_json::Error,
-    },
-    /// `relive record` made no complete trace.
-    #[error("{message}")]
-    Record {
-        /// Its exit status.
-        status: u8,
-        /// What it said.
-        message: String,
-    },
 }
 
 /// Hunts until a run fails or a limit is reached. `on_passed` is called after each run that has passed.
@@ -306,7 +277,7 @@ impl Hunt<'_> {
         loop {
             self.start_or_end(&mut jobs)?;
             if jobs.is_empty() {
-                return Ok(Hunted::Nothing);
+                return self.without_failure();
             }
             if let Some(signal) = wait(&jobs, &self.blocked) {
                 return Ok(Hunted::Interrupted(signal));
@@ -318,18 +289,13 @@ impl Hunt<'_> {
                 let next = match progress {
                     Progress::Busy => continue,
                     Progress::Failed(failure) => {
-                        let found = job.found(failure)?;
-                        if job.run == 1
-                            && let Some(tool) = self.options.again.and_then(|it| it.failed_tool(&found.trace))
-                        {
-                            return Err(HuntError::NotStarted(tool));
-                        }
-                        if let Some(aimer) = &self.planner.aimer {
-                            self.summary.holds = aimer.holds_in(&job.visits()?);
-                        }
+                        let (found, refusal) = (self.describe(job, failure)?, job.interference(Kind::RefusedCall));
                         // The other runs would disturb the trials.
                         let files: Vec<_> = jobs.drain(..).map(|job| job.files.clone()).collect();
                         if let Some(found) = self.unless_own_cost(found) {
+                            if let (Some(refusal), 0) = (refusal, self.summary.passed) {
+                                self.control().check_refusal(&found, refusal)?;
+                            }
                             return Ok(Hunted::Found(Box::new(found)));
                         }
                         files.iter().for_each(files::RunFiles::remove);
@@ -360,6 +326,37 @@ impl Hunt<'_> {
                     on_passed();
                 }
             }
+        }
+    }
+
+    fn control(&mut self) -> Control<'_> {
+        Control { options: self.options, launchers: &mut self.launchers, blocked: &self.blocked }
+    }
+
+    /// Describes the run of `job`, which has failed.
+    fn describe(&mut self, job: &Job, failure: Failure) -> Result<Found, HuntError> {
+        let found = job.found(failure)?;
+        if job.run == 1
+            && let Some(tool) = self.options.again.and_then(|it| it.failed_tool(&found.trace))
+        {
+            return Err(HuntError::NotStarted(tool));
+        }
+        if let Some(aimer) = &self.planner.aimer {
+            self.summary.holds = aimer.holds_in(&job.visits()?);
+        }
+        Ok(found)
+    }
+
+    /// Ends a hunt in which no run has failed.
+    fn without_failure(&mut self) -> Result<Hunted, HuntError> {
+        if !self.summary.lacks_leak_check {
+            return Ok(Hunted::Nothing);
+        }
+        match self.control().check_leaks() {
+            Ok(()) => Ok(Hunted::Nothing),
+            Err(Stop::Interrupted(signal)) => Ok(Hunted::Interrupted(signal)),
+            Err(Stop::Error(error)) => Err(error),
+            Err(Stop::OutOfTime) => unreachable!("the native run has no deadline"),
         }
     }
 
@@ -422,6 +419,7 @@ impl Hunt<'_> {
     fn after_run(&mut self, job: &Job) -> Option<(Analysis, Duration)> {
         self.add_cost(job);
         self.budget.add_run(job.elapsed());
+        self.summary.lacks_leak_check |= job.interference(Kind::LeakCheck).is_some();
         if job.run == 1 {
             self.summary.warnings = job.own_lines().unwrap_or_default();
         }

@@ -10,7 +10,6 @@ use super::trials::Stop;
 use super::{Failure, Found, HuntOptions, Made, Summary, native};
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::Outcome;
-use relive_processes::syscalls::cpu_time;
 use relive_session::record::Plan;
 use relive_sys::linux::constants::{SIGBUS, SIGSEGV};
 use relive_sys::linux::syscall::number::{
@@ -21,7 +20,6 @@ use relive_trace::recording::Recording;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// A run with less CPU time has cost no more than a busy machine delays any program.
@@ -135,22 +133,10 @@ impl Trials<'_> {
 
     /// Makes a native run. Returns `None` if that fails too.
     fn slowdown(&self) -> Result<Option<f64>, Stop> {
-        let options = self.options;
-        let start = Instant::now();
-        let time_left = self.deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(start));
-        let mut command = Command::new(&options.command[0]);
-        command.args(&options.command[1..]).stdout(Stdio::null()).stderr(Stdio::null());
-        options.test_programs.inspect(|programs| programs.prepare(&mut command));
-        let cpu_time_before = cpu_time();
-        match native::run(&mut command, options.timeout.min(time_left), self.blocked) {
-            Ok(Outcome::Exited(0)) => {}
-            Ok(_) => return Ok(None),
-            Err(Stop::OutOfTime) if options.timeout <= time_left => return Ok(None),
-            Err(stop) => return Err(stop),
-        }
+        let Some(native) = native::run_program(self.options, self.deadline, self.blocked)? else { return Ok(None) };
         // The first ratio misses that the threads no longer run in parallel, and sleeps dilute the second.
-        let of_cpu_time = self.cpu_time().div_duration_f64(cpu_time().saturating_sub(cpu_time_before));
-        let of_wall_time = self.found.elapsed.div_duration_f64(start.elapsed());
+        let of_cpu_time = self.cpu_time().div_duration_f64(native.cpu_time);
+        let of_wall_time = self.found.elapsed.div_duration_f64(native.elapsed);
         Ok(Some(of_cpu_time.max(of_wall_time)))
     }
 

@@ -286,8 +286,10 @@ impl Recipe {
     pub fn usual_runs(&self) -> u64 {
         /// With a recipe that seldom works, the old build would have failed this often in such a hunt.
         const FAILURES: u64 = 16;
+        /// A recipe that relive has written needs fewer, but the file may have been edited.
+        const MOST: u64 = 10_000;
         let least = if matches!(self.aim, Aim::Holds(Holds { stall_ms: None, .. })) { 200 } else { 40 };
-        (FAILURES * u64::from(self.old_build.runs / self.old_build.failed)).max(least)
+        (FAILURES * u64::from(self.old_build.runs / self.old_build.failed)).clamp(least, MOST)
     }
 }
 
@@ -304,6 +306,13 @@ mod tests {
             let recipe = Recipe::parse(edited.as_bytes()).unwrap();
             assert_eq!(serde_json::to_string_pretty(&recipe).unwrap(), text.trim_end());
         }
+    }
+
+    #[test]
+    fn an_edited_rate_asks_for_a_bounded_number_of_runs() {
+        let mut recipe = Recipe::parse(STORED[0].as_bytes()).unwrap();
+        recipe.old_build = super::Rate { failed: 1, runs: u32::MAX };
+        assert_eq!(recipe.usual_runs(), 10_000);
     }
 
     #[test]

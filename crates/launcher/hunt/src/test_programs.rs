@@ -3,12 +3,15 @@
 //! Both runners can put a wrapper before each test program. Ours notes the program's arguments, environment and folder,
 //! and does not run it. Whenever the runner does more than build and start those programs, the hunt keeps its command.
 
+mod in_turn;
+
 use super::trials::Stop;
 use super::{HuntOptions, native};
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::Outcome;
+use relive_processes::redact::Pattern;
 use rustix::fs::{Access, access};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::os::unix::ffi::OsStrExt;
@@ -40,8 +43,7 @@ enum Runner {
 #[derive(Clone, Debug)]
 struct Invocation {
     folder: PathBuf,
-    /// Each is `NAME=VALUE`.
-    variables: BTreeSet<OsString>,
+    variables: BTreeMap<OsString, OsString>,
     words: Vec<OsString>,
 }
 
@@ -51,6 +53,8 @@ pub struct TestPrograms {
     /// The file names of the programs.
     pub names: Vec<String>,
     all: Invocation,
+    /// See [`in_turn::InTurn`].
+    carriers: Vec<(String, OsString)>,
 }
 
 impl TestPrograms {
@@ -71,12 +75,18 @@ impl TestPrograms {
     fn of(invocations: &[Invocation]) -> Option<Self> {
         let name = |it: &Invocation| Some(Path::new(&it.words[0]).file_name()?.to_string_lossy().into_owned());
         let names = invocations.iter().map(name).collect::<Option<_>>()?;
-        let mut all = invocations.first()?.clone();
-        if invocations.len() > 1 {
-            all.variables.retain(|variable| invocations.iter().all(|it| it.variables.contains(variable)));
-            all.words = in_turn(invocations, &all.variables)?;
+        if let [only] = invocations {
+            return Some(Self { names, all: only.clone(), carriers: Vec::new() });
         }
-        Some(Self { names, all })
+        let shell = in_turn::in_turn(invocations)?;
+        Some(Self { names, all: shell.invocation, carriers: shell.carriers })
+    }
+
+    /// The further variables that must be redacted, because they have the values of those that match `patterns`.
+    pub fn carriers_of(&self, patterns: &[OsString]) -> Vec<&str> {
+        let patterns: Vec<Pattern> = patterns.iter().filter_map(|text| Pattern::new(text.clone()).ok()).collect();
+        let redacted = self.carriers.iter().filter(|(_, name)| patterns.iter().any(|pattern| pattern.matches(name)));
+        redacted.map(|(carrier, _)| carrier.as_str()).collect()
     }
 
     /// The command that runs them all.
@@ -86,35 +96,8 @@ impl TestPrograms {
 
     /// Gives `command` their folder and their environment.
     pub(super) fn prepare(&self, command: &mut Command) {
-        command.current_dir(&self.all.folder).env_clear();
-        for variable in &self.all.variables {
-            let mut parts = variable.as_bytes().splitn(2, |&byte| byte == b'=').map(OsStr::from_bytes);
-            command.envs(parts.next().zip(parts.next()));
-        }
+        command.current_dir(&self.all.folder).env_clear().envs(&self.all.variables);
     }
-}
-
-/// A shell command for several programs. Their words are its arguments, so they need no quotes.
-fn in_turn(invocations: &[Invocation], common: &BTreeSet<OsString>) -> Option<Vec<OsString>> {
-    let mut arguments: Vec<OsString> = Vec::new();
-    let mut refer_to = |word: &OsStr| {
-        arguments.push(word.to_owned());
-        format!("\"${{{}}}\"", arguments.len())
-    };
-    let mut script = Vec::new();
-    for invocation in invocations {
-        // `env` would take the program for a variable.
-        if invocation.words[0].as_bytes().contains(&b'=') {
-            return None;
-        }
-        let folder = refer_to(invocation.folder.as_os_str());
-        // The shell drops a variable whose name it cannot use, such as `CARGO_BIN_EXE_my-tool`.
-        let is_inherited = |it: &&OsString| common.contains(*it) && !it.as_bytes().starts_with(b"CARGO_BIN_EXE_");
-        let own = invocation.variables.iter().filter(|it| !is_inherited(it));
-        let words: Vec<String> = own.chain(&invocation.words).map(|word| refer_to(word)).collect();
-        script.push(format!("cd {folder} && env {}", words.join(" ")));
-    }
-    Some(["/bin/sh", "-c", &script.join(" && "), "sh"].map(OsString::from).into_iter().chain(arguments).collect())
 }
 
 /// The zero-terminated words in a file.
@@ -163,7 +146,7 @@ impl Runner {
         let mut command = Command::new(&options.command[0]);
         command.args(&options.command[1..=subcommand]).args(self.options_for(path));
         command.args(&options.command[subcommand + 1..]);
-        command.stdout(File::create(folder.join("output"))?).stderr(Stdio::null());
+        command.stdin(Stdio::null()).stdout(File::create(folder.join("output"))?).stderr(Stdio::null());
         let outcome = native::run(&mut command, options.timeout.saturating_mul(BUILD_FACTOR), &BlockedSignals::new()?)?;
         // rustdoc runs its tests itself.
         let output = fs::read_to_string(folder.join("output"))?;
@@ -182,6 +165,11 @@ impl Runner {
             *program = notes.join("kept").join(Path::new(program).file_name()?).into();
         }
         access(folder.join(program), Access::EXEC_OK).ok()?;
-        Some(Invocation { folder, variables: read_words(&notes.join("variables"))?.into_iter().collect(), words })
+        let mut variables = BTreeMap::new();
+        for entry in read_words(&notes.join("variables"))? {
+            let mut parts = entry.as_bytes().splitn(2, |&byte| byte == b'=').map(|it| OsStr::from_bytes(it).to_owned());
+            variables.extend(parts.next().zip(parts.next()));
+        }
+        Some(Invocation { folder, variables, words })
     }
 }

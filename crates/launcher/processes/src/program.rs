@@ -2,6 +2,8 @@
 
 mod sanitized;
 
+pub use sanitized::checks_leaks;
+
 use object::read::elf::{FileHeader, ProgramHeader};
 use object::{LittleEndian, elf};
 use relive_sys::image::elf::is_go;
@@ -55,6 +57,15 @@ pub enum ProgramError {
         path: PathBuf,
         /// The reason.
         why: String,
+    },
+    /// The kernel does not know the file's format, unless `binfmt_misc` does. A shell takes it for a script.
+    #[error(
+        "start {}: not an ELF program, and it has no #! line; if it is a script, name its interpreter: sh FILE",
+        path.display()
+    )]
+    NoInterpreter {
+        /// The file.
+        path: PathBuf,
     },
     /// The program can be executed, but the runtime cannot be loaded into it.
     #[error("record {}: {why}", path.display())]
@@ -127,7 +138,9 @@ impl Program {
             search(name, search_path.unwrap_or(OsStr::new("/usr/local/bin:/usr/bin:/bin")), from)?
         };
         let (executable, loader) = follow(&from.join(&path), from)?;
-        refuse_thread_sanitizer(&executable)?;
+        if let Some(why) = sanitized::obstacle(&executable) {
+            return Err(ProgramError::NotRecordable { path: executable, why });
+        }
         Ok(Self { path, executable, loader, command: command.to_vec() })
     }
 
@@ -229,25 +242,10 @@ fn refuse_privileged(path: &Path) -> Result<(), ProgramError> {
     Ok(())
 }
 
-/// Rejects a program built with `ThreadSanitizer`, which aborts when it finds unexpected mappings such as the
-/// runtime's.
-fn refuse_thread_sanitizer(path: &Path) -> Result<(), ProgramError> {
-    let (Ok(head), Ok(file)) = (read_head(path), File::open(path)) else { return Ok(()) };
-    let why = "it is built with ThreadSanitizer, which has no room for what records it; build it without, and `relive races` \
-               finds its races";
-    if sanitized::uses_thread_sanitizer(&file, &head) {
-        Err(ProgramError::NotRecordable { path: path.to_owned(), why })
-    } else {
-        Ok(())
-    }
-}
-
 fn loader_of(path: &Path, head: &[u8]) -> Result<PathBuf, ProgramError> {
     let foreign = |why| ProgramError::NotRecordable { path: path.to_owned(), why };
     if !head.starts_with(&elf::ELFMAG) {
-        let why =
-            "not an ELF program, and it has no #! line; if it is a script, name its interpreter: sh FILE".to_owned();
-        return Err(ProgramError::NotExecutable { path: path.to_owned(), why });
+        return Err(ProgramError::NoInterpreter { path: path.to_owned() });
     }
     let sixty_four = head.get(4) == Some(&elf::ELFCLASS64) && head.get(18..20) == Some(&elf::EM_X86_64.to_le_bytes());
     if !sixty_four {
@@ -305,7 +303,7 @@ mod tests {
         assert!(matches!(Program::find(&[missing.into()]), Err(ProgramError::NotFound { .. })));
         assert!(matches!(Program::find(&["relive-no-such-program".into()]), Err(ProgramError::NotFound { .. })));
         executable(&text, b"hello");
-        assert!(matches!(Program::find(&[text.into()]), Err(ProgramError::NotExecutable { .. })));
+        assert!(matches!(Program::find(&[text.into()]), Err(ProgramError::NoInterpreter { .. })));
         assert!(matches!(Program::find(&[folder.path().into()]), Err(ProgramError::NotExecutable { .. })));
     }
 

@@ -19,18 +19,28 @@ use std::process::Command;
 
 /// The options whose value selects a test. Other frameworks take it as a word of its own.
 const FILTERS: [&str; 5] = ["--gtest_filter=", "-test.run=", "--run_test=", "--test-case=", "-Dtest="];
+/// The options of test runners and interpreters after which a word is a test, a filter or a file.
+const BEFORE_TESTS: [&str; 12] =
+    ["--", "--exact", "--nocapture", "--ignored", "--test", "-run", "-test.run", "-c", "-m", "-q", "-v", "-x"];
 const NAME_CHARACTERS_MAX: usize = 120;
 
 /// A file name for the test that `command` runs: its program, and the words that may select a test.
+///
+/// A setting may hold a secret, and a name gets into more logs than a trace does. So the name has no word that may be the
+/// value of an unknown option, and none that looks like a setting or an address with credentials.
 pub fn test_name(command: &[OsString]) -> String {
     let mut parts = Vec::new();
+    let mut may_be_value = false;
     for word in command.iter().map(|word| word.to_string_lossy()) {
-        match FILTERS.iter().find_map(|filter| word.strip_prefix(filter)) {
-            Some(test) => parts.push(test.to_owned()),
-            // A setting may hold a secret, and a name gets into more logs than a trace does.
-            None if word.starts_with('-') || word.contains('=') => {}
-            None => parts.extend(word.rsplit('/').find(|part| !part.is_empty()).map(|it| without_hash(it).to_owned())),
+        let is_option = word.starts_with('-');
+        // Such a word may be a command line of its own, as after `sh -c`.
+        let is_setting = word.contains(['=', '@']) || word.contains("://") || word.contains(" -");
+        if let Some(test) = FILTERS.iter().find_map(|filter| word.strip_prefix(filter)) {
+            parts.push(test.to_owned());
+        } else if !is_option && !is_setting && !may_be_value {
+            parts.extend(word.rsplit('/').find(|part| !part.is_empty()).map(|it| without_hash(it).to_owned()));
         }
+        may_be_value = is_option && !word.contains('=') && !BEFORE_TESTS.contains(&&*word);
     }
     let whole = parts.join("-").replace("::", ".");
     let pieces = whole.split(|letter: char| !letter.is_ascii_alphanumeric() && !"_.".contains(letter));
@@ -39,7 +49,7 @@ pub fn test_name(command: &[OsString]) -> String {
 }
 
 /// Makes the process of `command` die with the calling thread. `SIGKILL` cannot be forwarded in any other way.
-pub(crate) fn tie(command: &mut Command) {
+pub fn tie(command: &mut Command) {
     let parent = getpid();
     let prepare = move || {
         set_parent_process_death_signal(Some(Signal::KILL))?;
@@ -84,6 +94,8 @@ mod tests {
             ("./unit --gtest_filter=Sizes/Queue.Wraps/2 --gtest_color=no", "unit-Sizes-Queue.Wraps-2"),
             ("/tmp/b001/cache.test -test.timeout=10m0s -test.run=^TestGet$", "cache.test-TestGet"),
             ("env TOKEN=abc pytest -q tests/ .", "env-pytest-tests"),
+            ("./db --password hunter2 -p swordfish --exact logs_in", "db-logs_in"),
+            ("./db postgres://me:hunter2@host me:hunter2@host", "db"),
             (".. $(\n) `;", "test"),
         ] {
             assert_eq!(super::test_name(&command.split(' ').map(Into::into).collect::<Vec<_>>()), name);

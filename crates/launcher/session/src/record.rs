@@ -45,6 +45,7 @@ use relive_store::file_store::{self, FileStore};
 use relive_store::ring::Ring;
 use relive_trace::bytes::read_file_header;
 use relive_trace::control::{flag, mode};
+use relive_trace::interference::Interference;
 use relive_trace::layout::{FileHeader, end};
 use relive_trace::manifest::SyscallLevel;
 use relive_trace::manifest::{CutOff, FileEntry, Hang, Level, Manifest, Text};
@@ -137,8 +138,10 @@ pub struct Recorded {
     pub lost: u32,
     /// The trace has no copy of some program or library, usually for lack of space.
     pub lacks_copies: bool,
-    /// Warnings about unrecorded processes that went to a redirected standard error.
+    /// The warnings that the user has not seen, because a standard error was redirected.
     pub hidden_warnings: Vec<String>,
+    /// How the recording may have changed the program's verdict.
+    pub interference: Vec<Interference>,
     /// How often threads waited for each other through direct system calls, which only `--level atomics` orders.
     pub unordered_waits: u64,
     /// The level that was chosen for the program's threads.
@@ -368,6 +371,7 @@ fn summary(shared: &ControlBlock, folder: &Path, outcome: Outcome, finished: io:
         lost,
         lacks_copies: shared.control().children.failed_copies.load(Relaxed) > 0,
         hidden_warnings: hidden_warnings(shared),
+        interference: closing::interference(shared),
         unordered_waits: shared.control().unordered_waits.load(Relaxed),
         choice: None,
         partly_known: None,
@@ -393,7 +397,12 @@ fn flags_of(options: &RecordOptions<'_>) -> u32 {
         Level::Serial => flag::SERIAL,
     };
     let quiet = if options.quiet { flag::QUIET } else { 0 };
-    membarrier_flag() | environment | level | quiet | options.syscall_level.flags()
+    let test = match (options.keeps_only_failure, options.is_for_hunt) {
+        (true, _) => flag::TEST | flag::KEEPS_VERDICT,
+        (false, true) => flag::TEST,
+        (false, false) => 0,
+    };
+    membarrier_flag() | environment | level | quiet | test | options.syscall_level.flags()
 }
 
 /// The flag of the control block that says whether `membarrier` works.

@@ -319,7 +319,7 @@ impl Replayer {
         self.progress.set(None);
         if shared.control().broken.is_set() {
             policy.clean();
-            return Err(ReplayError::BrokenInvariant(shared.control().broken.statement().collect()));
+            return Err(ReplayError::BrokenInvariant(shared.control().broken.letters().collect()));
         }
         let mut ending = ending?;
         // A race analysis would go on to its next replay, and the signal would be lost.

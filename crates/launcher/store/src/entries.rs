@@ -1,6 +1,6 @@
 //! Lists and removes the traces of the store, for `relive ls` and `relive rm`.
 
-use crate::{FIRST_FILE, LATEST, Store, StoreError, check};
+use crate::{FIRST_FILE, LATEST, Store, StoreError, check, removal};
 use relive_trace::{job, library};
 use std::fs;
 use std::io::ErrorKind;
@@ -48,14 +48,14 @@ impl Store {
     }
 
     /// Removes the trace at `path`, as returned by [`Store::resolve`]. If `latest` pointed at it, the link moves to the
-    /// newest remaining trace.
+    /// newest remaining trace. The folder stays if it also has files that relive has not made.
     ///
     /// # Errors
     /// [`StoreError::NotATrace`] if `path` is not a trace; [`StoreError::Remove`] if removing it fails.
     pub fn remove(&self, path: &Path) -> Result<(), StoreError> {
         let path = check(path.to_owned())?;
         let was_latest = fs::canonicalize(self.root.join(LATEST)).is_ok_and(|latest| latest == path);
-        fs::remove_dir_all(&path).map_err(|cause| StoreError::Remove { path: path.clone(), cause })?;
+        removal::remove_trace(&path).map_err(|cause| StoreError::Remove { path: path.clone(), cause })?;
         if was_latest {
             match self.list()?.last() {
                 Some(newest) => self.point_latest(&newest.name),

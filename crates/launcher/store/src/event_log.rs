@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// The name of the folder in the trace, and the prefix of a temporary one. A process id follows that.
-const KEPT: &str = "timeline";
-const TEMPORARY: &str = "relive-timeline.";
+pub(crate) const KEPT: &str = "timeline";
+pub(crate) const TEMPORARY: &str = "relive-timeline.";
 const SUMMARY: &str = "summary.json";
 
 /// What a kept folder says about itself.
@@ -38,11 +38,19 @@ fn key(digest: u128) -> String {
     format!("{:x}-{}-{digest:x}", file::VERSION, env!("CARGO_PKG_VERSION"))
 }
 
+fn summary_in(trace: &Path) -> Option<Summary> {
+    serde_json::from_slice(&fs::read(trace.join(KEPT).join(SUMMARY)).ok()?).ok()
+}
+
+/// Whether the folder [`KEPT`] in `trace` is relive's.
+pub(crate) fn are_kept_in(trace: &Path) -> bool {
+    summary_in(trace).is_some() || trace.join(KEPT).join("0.clock").exists()
+}
+
 impl EventLogs {
     /// The logs that are kept in the folder `trace`, if they belong to the recording with this `digest`.
     pub fn kept(trace: &Path, digest: u128) -> Option<Self> {
-        let folder = trace.join(KEPT);
-        let summary: Summary = serde_json::from_slice(&fs::read(folder.join(SUMMARY)).ok()?).ok()?;
+        let (folder, summary) = (trace.join(KEPT), summary_in(trace)?);
         (summary.key == key(digest)).then_some(Self { folder, is_temporary: false, ends_early: summary.ends_early })
     }
 
@@ -90,7 +98,9 @@ impl EventLogs {
         let (summary, kept) = (Summary { key: key(digest), ends_early: self.ends_early.clone() }, trace.join(KEPT));
         let move_to_trace = || {
             private_folder::write(&self.folder.join(SUMMARY), serde_json::to_vec(&summary)?)?;
-            let _ = fs::remove_dir_all(&kept);
+            if are_kept_in(trace) {
+                let _ = fs::remove_dir_all(&kept);
+            }
             fs::rename(&self.folder, &kept)
         };
         if move_to_trace().is_ok() {

@@ -16,6 +16,7 @@ pub mod pack;
 pub mod packed;
 pub mod process_tree;
 pub mod recorded_paths;
+pub mod removal;
 pub mod ring;
 pub mod saved_files;
 pub mod solution;
@@ -35,6 +36,8 @@ use std::path::{Component, Path, PathBuf};
 
 /// The file in which `relive hunt --why` leaves the recipe for `--again`.
 pub const RECIPE: &str = "recipe.json";
+/// The prefix of the folder that holds the runs of a hunt. The process id follows.
+pub const HUNT_PREFIX: &str = ".hunt.";
 /// The name of the link to the most recent trace.
 const LATEST: &str = "latest";
 
@@ -177,7 +180,7 @@ impl Store {
         let Some(named) = named.filter(|named| *named != Path::new(LATEST)) else {
             // A recorder that is killed under `--keep-failed` makes no link.
             let newest = || fs::canonicalize(self.list().ok()?.pop()?.path).ok();
-            let latest = fs::canonicalize(self.root.join(LATEST)).ok().or_else(newest);
+            let latest = fs::canonicalize(self.root.join(LATEST)).ok().filter(|path| path.is_dir()).or_else(newest);
             return check(latest.ok_or_else(|| StoreError::Empty { root: self.root.clone() })?);
         };
         // An entry's name is one plain component: `..` or an empty name must not reach the trace folder itself.
@@ -198,6 +201,10 @@ impl Store {
 
     /// The link is a convenience: a file system without links doesn't fail the recording.
     fn point_latest(&self, entry: &str) {
+        // The trace folder may be one of the user's, with a file of this name.
+        if fs::symlink_metadata(self.root.join(LATEST)).is_ok_and(|found| !found.is_symlink()) {
+            return;
+        }
         let fresh = self.root.join(format!(".latest.{}", std::process::id()));
         if symlink(entry, &fresh).is_ok() && fs::rename(&fresh, self.root.join(LATEST)).is_err() {
             let _ = fs::remove_file(&fresh);

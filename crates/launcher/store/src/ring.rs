@@ -124,6 +124,11 @@ impl Ring {
         self.folder.join(CUTS).is_file()
     }
 
+    /// Whether a recorder has made the folder, though it may not have listed a cut yet.
+    pub(crate) fn was_created(&self) -> bool {
+        self.exists() || self.folder.join(RECORDER).is_file()
+    }
+
     /// Whether its recorder still runs.
     pub fn has_recorder(&self) -> bool {
         File::open(self.folder.join(RECORDER)).is_ok_and(|file| is_locked(&file))

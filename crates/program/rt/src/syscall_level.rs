@@ -74,6 +74,7 @@ pub unsafe fn start(
     image: &Image,
     hide_runtime: impl FnOnce(),
 ) -> ! {
+    syscall::use_syscall_level_area();
     // Without it, no code could be translated.
     if read_own_memory(image.stack.addr() as u64, &mut [0]) == 0 {
         fail("process_vm_readv is refused here; allow it in the seccomp profile of the container or service");
@@ -133,8 +134,7 @@ pub(crate) fn last_run_ends() {
 }
 
 fn fail(why: impl core::fmt::Display) -> ! {
-    log::line(format_args!("process {} can't run at the syscall level: {why}", syscall::getpid()));
-    syscall::exit_group(125)
+    log::fail(format_args!("process {} can't run at the syscall level: {why}", syscall::getpid()))
 }
 
 fn is_replay() -> bool {

@@ -5,3 +5,4 @@ pub mod elf;
 pub mod exports;
 pub mod loaded;
 pub mod real_symbol;
+pub mod sanitizer;

@@ -16,4 +16,5 @@ pub mod spawn_signals;
 pub mod syscall;
 pub mod syscall_dispatch;
 pub mod thread_copy;
+pub mod tight_limit;
 pub mod time_slice;

@@ -20,9 +20,9 @@ pub use shared::{SharedFile, SharedLine, SharedObject};
 pub mod children;
 pub mod debugger;
 mod divergence;
+pub mod first_text;
 pub mod flag;
 pub mod flight;
-pub mod invariant;
 pub mod rank;
 pub mod redaction;
 pub mod scheduler;
@@ -253,8 +253,10 @@ pub struct Control {
     pub children: children::Children,
     /// The waits that have ended by a timeout.
     pub expiries: timeout::Expiries,
-    /// The first broken invariant of the runtime.
-    pub broken: invariant::Broken,
+    /// The statement of the first broken invariant of the runtime.
+    pub broken: first_text::FirstText,
+    /// The first interference of each kind, by the number of the kind (recording).
+    pub interference: [first_text::FirstText; crate::interference::Kind::ALL.len()],
     /// The times at which the syscall level logs marks and takes snapshots.
     pub flight: flight::Flight,
     /// One of [`status_line`] (replay).

@@ -112,6 +112,9 @@ pub struct Manifest {
     /// The waits of the recording that ended by a timeout: what was awaited, and how often. Added in format 17.
     #[serde(default, skip_serializing_if = "is_default")]
     pub expired: Vec<(String, u32)>,
+    /// How the recording may have changed the program's verdict. Added in format 20.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub interference: Vec<crate::interference::Interference>,
     /// Notes for the user, one sentence each, e.g. about children that were not recorded.
     pub notes: Vec<String>,
     /// Checksum of everything above; see [`Manifest::write`].
@@ -425,6 +428,7 @@ impl Manifest {
             cut_off: Vec::new(),
             lost_processes: 0,
             expired: Vec::new(),
+            interference: Vec::new(),
             notes: Vec::new(),
             checksum: String::new(),
         }

@@ -12,8 +12,10 @@ use relive_session::mpi::{
 };
 use relive_session::record::Chaos;
 use relive_store::Store;
+use relive_store::removal::TraceFolder;
 use relive_trace::job;
 use relive_trace::manifest::{Hang, Manifest};
+use rustix::process::{Signal, set_parent_process_death_signal};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -44,7 +46,7 @@ pub(super) fn run(options: &RecordArgs) -> Result<Option<u8>> {
     if let Some(launcher) = Launcher::of(&program)? {
         let create = |name: &OsStr| match &options.output {
             Some(folder) => create_named(folder),
-            None => Ok(Store::from_environment()?.create(name)?),
+            None => Ok(TraceFolder::created(Store::from_environment()?.create(name)?)),
         };
         return record_with_launcher(launcher, options, create).map(Some);
     }
@@ -77,7 +79,7 @@ fn check(options: &RecordArgs) -> Result<()> {
     }
 }
 
-fn is_self_contained(options: &RecordArgs) -> bool {
+pub(super) fn is_self_contained(options: &RecordArgs) -> bool {
     options.messages
         || options.environment
         || matches!(options.level, Level::Atomics | Level::Serial)
@@ -116,7 +118,7 @@ fn rank(options: &RecordArgs, member: &Member) -> Result<u8> {
     if options.job.is_none() && member.rank == 0 && !options.quiet {
         message::say(format_args!("recording {} to {}", output::counted(member.size.into(), "rank"), job.display()));
     }
-    let recorded = record_into(&of_rank, &program, Some(member), None, || Ok(folder))?.1;
+    let recorded = record_into(&of_rank, &program, Some(member), None, || Ok(TraceFolder::created(folder)))?.1;
     if member.rank == 0 && !options.quiet {
         recorded.choice.iter().for_each(report_choice);
     }
@@ -163,13 +165,14 @@ fn rank_command(options: &RecordArgs, folder: &Path, chaos: Option<&Chaos>) -> R
 pub(super) fn record_with_launcher(
     launcher: Launcher,
     options: &RecordArgs,
-    create: impl FnOnce(&OsStr) -> Result<PathBuf>,
+    create: impl FnOnce(&OsStr) -> Result<TraceFolder>,
 ) -> Result<u8> {
     if options.level == Level::Syscall {
         bail!("record the job: the syscall level does not work for MPI; leave out --level and --keep-last");
     }
     check(options)?;
-    let folder = create(launcher.program())?;
+    let created = create(launcher.program())?;
+    let folder = created.path.clone();
     let chaos = options.chaos.parameters();
     let launcher = launcher.with_timeout(chaos.as_ref().and_then(|chaos| chaos.timeout));
     let command = rank_command(options, &folder, chaos.as_ref())?;
@@ -177,11 +180,15 @@ pub(super) fn record_with_launcher(
     let write =
         |job: &job::Job| job.write(&folder, "launcher").with_context(|| format!("write trace {}", folder.display()));
     write(&job)?;
+    if options.chaos.is_for_hunt {
+        // The job then ends with a hunt that is killed, as it does at a timeout.
+        let _ = set_parent_process_death_signal(Some(Signal::TERM));
+    }
     let ran = launcher.run(|program| [&command, program].concat(), Output::Shown);
     let status = ran.as_ref().map_or(OWN_FAILURE, |ran| ran.outcome.exit_status());
     if status != 0 && job::ranks_in(&folder).is_empty() {
         // The MPI launcher or a rank has already printed the reason.
-        let _ = std::fs::remove_dir_all(&folder);
+        created.discard();
         return ran.map(|_| status).map_err(|error| anyhow!(error));
     }
     let ran = ran?;

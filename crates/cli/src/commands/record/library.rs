@@ -9,8 +9,8 @@ use relive_library_session::{RecordOptions, record};
 use relive_processes::private_folder;
 use relive_processes::program::Program;
 use relive_store::Store;
-use std::fs::{self};
-use std::path::PathBuf;
+use relive_store::removal::TraceFolder;
+use std::fs;
 
 /// The name of the part of a trace that has only one.
 const ONLY_PART: &str = "main";
@@ -20,17 +20,17 @@ pub(super) fn run(options: &RecordArgs) -> Result<u8> {
     check(options)?;
     Program::find(&options.program).map_err(with_exit_code)?;
     let runtime = embedded::library_level_runtime()?;
-    let folder = create_folder(options)?;
+    let created = create_folder(options)?;
+    let folder = &created.path;
     let recorded = record(&RecordOptions {
         command: &options.program,
         runtime: &runtime,
-        folder: &folder,
+        folder,
         part: options.part.as_deref().unwrap_or(ONLY_PART),
         version: env!("CARGO_PKG_VERSION"),
         redacted: &options.redact_env,
     })
-    // This removes the folder only if it is empty.
-    .inspect_err(|_| drop(fs::remove_dir(&folder)))?;
+    .inspect_err(|_| created.remove_if_unused())?;
     missing::warn_of_unrecorded(recorded.unrecorded);
     if let Some(why) = recorded.stopped {
         message::say(format_args!("record {}: {why}; the trace is valid up to there", folder.display()));
@@ -71,12 +71,14 @@ fn check(options: &RecordArgs) -> Result<()> {
     }
 }
 
-fn create_folder(options: &RecordArgs) -> Result<PathBuf> {
+fn create_folder(options: &RecordArgs) -> Result<TraceFolder> {
     match &options.output {
-        None => Ok(std::path::absolute(Store::from_environment()?.create(&options.program[0])?)?),
+        None => Ok(TraceFolder::created(std::path::absolute(Store::from_environment()?.create(&options.program[0])?)?)),
         Some(folder) if options.part.is_some() => {
+            let is_new = !folder.exists();
             let created = private_folder::create_all(folder).and_then(|()| fs::canonicalize(folder));
-            created.with_context(|| format!("create trace folder {}", folder.display()))
+            let path = created.with_context(|| format!("create trace folder {}", folder.display()))?;
+            Ok(TraceFolder { path, is_new })
         }
         Some(folder) if relive_trace::library::is_library(folder) => bail!(
             "create trace folder {}: it holds a trace; name a new folder, or add to this trace with --part NAME",

@@ -48,7 +48,7 @@ pub(crate) struct ReplayArgs {
     ///
     /// The default is the duration of the recording (at most a minute) plus 2s, or plus 30s with --part. A replay that
     /// is using the CPU gets about ten times as long.
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = crate::flags::time)]
     pub(crate) stall_timeout: Option<Duration>,
     /// The folder in which the ranks of a replay exchange their status; the relive process that starts the MPI launcher
     /// passes it to the ranks
@@ -115,7 +115,7 @@ pub(crate) struct ReplayArgs {
     #[arg(long, conflicts_with_all = ["allow_rebuilt", "ptrace"])]
     pub(crate) search: bool,
     /// Stop the search after this long, such as 90s or 10m; the next search goes on from there [default: 60s]
-    #[arg(long, value_name = "TIME", requires = "search", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", requires = "search", value_parser = crate::flags::time)]
     pub(crate) time: Option<Duration>,
     /// Hide the program's output (except under gdb) and print only errors
     #[arg(short, long)]

@@ -68,6 +68,13 @@ pub(super) fn verdicts_for(
     verdicts
 }
 
+/// Says what becomes of a sanitizer's leak check.
+pub(super) fn of_leak_check() -> Verdict {
+    let text = "its sanitizer's leak check can't be recorded: `record` and `hunt` turn it off, and --keep-failed runs the \
+                test unrecorded unless LSAN_OPTIONS=detect_leaks=0 is set";
+    Verdict { level: Level::Warning, about: "leak-check", text: text.to_owned() }
+}
+
 /// Says whether the threads can be recorded in parallel.
 pub(super) fn of_atomics_level(is_complete: bool, incomplete: &[Incomplete]) -> Vec<Verdict> {
     if is_complete {

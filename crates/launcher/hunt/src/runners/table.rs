@@ -114,12 +114,25 @@ impl Runner {
 
 /// Go's `ok` stands for a whole package, so skipped tests outweigh it only if nothing else has run.
 fn of_go(run: &Run<'_>, said: Said) -> Said {
+    if lacks_benchmarks_and_tests(run) {
+        return Said::NoTest("no benchmark matches -bench".to_owned());
+    }
     let has_passed = run.has_line("*--- PASS: *") || run.has_line("Benchmark* ns/op*");
     // Without the go tool, each test program prints only `PASS`, after a warning if it ran nothing.
     let count = |wanted: &str| run.lines.iter().filter(|line| *line == wanted).count();
     let has_other_program = (1..count("PASS")).contains(&count("testing: warning: no tests to run"));
     let has_run = if run.has_line("--- SKIP: *") { has_passed } else { has_other_program && !run.has_line("ok *") };
     if has_run { Said::Ran } else { said }
+}
+
+/// With `-bench`, Go does not warn that nothing has run. Only `-v`, or a filter that no name can match, shows that no test has.
+fn lacks_benchmarks_and_tests(run: &Run<'_>) -> bool {
+    let has_option = |name: &str| run.has_option(&format!("-{name}")) || run.has_option(&format!("-test.{name}"));
+    let is_empty_filter = |word: &String| matches!(word.as_str(), "-run=^$" | "-test.run=^$");
+    let has_no_test = run.command.iter().any(is_empty_filter)
+        || run.command.windows(2).any(|pair| is_empty_filter(&pair.join("=")))
+        || has_option("v") && !run.has_line("RUN *");
+    has_option("bench") && has_no_test && run.has_line("PASS") && !run.has_line("*Benchmark*")
 }
 
 /// A test with a `main` of its own prints no summary.

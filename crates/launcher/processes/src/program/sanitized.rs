@@ -1,50 +1,42 @@
-//! Detects programs built with `ThreadSanitizer`, which needs the whole address space in its own layout.
-//!
-//! The ELF header does not show this, so the dynamic string table is searched for `__tsan_init`.
+//! What a program's sanitizer means for recording it.
 
-use object::LittleEndian;
-use object::elf::{DT_STRSZ, DT_STRTAB, FileHeader64, PT_DYNAMIC, PT_LOAD, ProgramHeader64};
-use object::read::elf::{FileHeader as _, ProgramHeader as _};
+use super::read_head;
+use relive_sys::image::sanitizer::{Sanitizer, leak_setting};
+use std::env;
 use std::fs::File;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 
-/// The function that every instrumented program calls first.
-const INIT: &[u8] = b"\0__tsan_init\0";
-/// The largest string table that is read.
-const STRING_TABLE_BYTES_MAX: u64 = 1 << 30;
+const BUFFER_BYTES: usize = 64 << 10;
 
-/// Whether the program in `file`, which starts with `head`, was built with `ThreadSanitizer`. Returns `false` if that
-/// cannot be determined.
-pub(super) fn uses_thread_sanitizer(file: &File, head: &[u8]) -> bool {
-    names(file, head).is_some_and(|names| memchr::memmem::find(&names, INIT).is_some())
+/// The sanitizer with which the ELF file at `path` was built, as far as that can be determined.
+fn linked_into(path: &Path) -> Option<Sanitizer> {
+    let (head, file) = (read_head(path).ok()?, File::open(path).ok()?);
+    Sanitizer::of_program(&head, &mut vec![0; BUFFER_BYTES], |into, at| file.read_at(into, at as u64).unwrap_or(0))
 }
 
-/// Reads the dynamic string table (`DT_STRTAB`).
-fn names(file: &File, head: &[u8]) -> Option<Vec<u8>> {
-    let header = FileHeader64::<LittleEndian>::parse(head).ok()?;
-    let segments: &[ProgramHeader64<_>] = header.program_headers(LittleEndian, head).ok()?;
-    let of = |kind| segments.iter().filter(move |segment| segment.p_type(LittleEndian) == kind);
-    let (offset, bytes) = of(PT_DYNAMIC).next()?.file_range(LittleEndian);
-    let dynamic = read(file, offset, bytes)?;
-    let word = |bytes: &[u8]| bytes.first_chunk().map(|word| u64::from_le_bytes(*word));
-    let entry = |wanted: u32| {
-        let mut entries = dynamic.chunks_exact(16);
-        entries.find(|entry| word(entry) == Some(wanted.into())).and_then(|entry| word(&entry[8..]))
-    };
-    let (address, bytes) = (entry(DT_STRTAB)?, entry(DT_STRSZ)?);
-    let holds = |segment: &&ProgramHeader64<LittleEndian>| {
-        address.checked_sub(segment.p_vaddr(LittleEndian)).is_some_and(|at| at < segment.p_filesz(LittleEndian))
-    };
-    let segment = of(PT_LOAD).find(holds)?;
-    read(file, address - segment.p_vaddr(LittleEndian) + segment.p_offset(LittleEndian), bytes)
-}
-
-fn read(file: &File, offset: u64, bytes: u64) -> Option<Vec<u8>> {
-    let end = offset.checked_add(bytes)?;
-    if bytes > STRING_TABLE_BYTES_MAX || end > file.metadata().ok()?.len() {
-        return None;
+/// Why its sanitizer keeps the program at `path` from being recorded, if it does, and what to do.
+pub(super) fn obstacle(path: &Path) -> Option<&'static str> {
+    match linked_into(path)? {
+        Sanitizer::Thread => Some(
+            "it is built with ThreadSanitizer, which has no room for what records it; build it without, and `relive \
+             races` finds its races",
+        ),
+        Sanitizer::Memory => {
+            Some("it is built with MemorySanitizer, which has no room for what records it; build it without")
+        }
+        Sanitizer::DataFlow => {
+            Some("it is built with DataFlowSanitizer, which has no room for what records it; build it without")
+        }
+        Sanitizer::Address | Sanitizer::Leak => None,
     }
-    let mut content = vec![0; usize::try_from(bytes).ok()?];
-    file.read_exact_at(&mut content, offset).ok()?;
-    Some(content)
+}
+
+/// Whether the program at `path` would look for leaks if it had the environment of this process.
+pub fn checks_leaks(path: &Path) -> bool {
+    let preloaded = || Sanitizer::preloaded_by(env::var_os("LD_PRELOAD")?.as_bytes());
+    let setting = |name| leak_setting(env::var_os(name)?.as_bytes());
+    let sanitizer = linked_into(path).or_else(preloaded);
+    sanitizer.is_some_and(|sanitizer| sanitizer.checks_leaks(setting("ASAN_OPTIONS"), setting("LSAN_OPTIONS")))
 }

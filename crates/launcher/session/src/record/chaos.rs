@@ -35,6 +35,8 @@ pub struct Chaos {
     pub wakes_spuriously: bool,
     /// The command that says whether the run of a trace is stuck, by exiting with 66. Empty if there is none.
     pub probe: Vec<OsString>,
+    /// The process id of the hunt that has started the launcher. The run is ended if that process ends.
+    pub hunt: Option<u32>,
     /// What a hunt has planned for this run.
     pub plan: Plan,
 }

@@ -14,6 +14,7 @@ use relive_store::cutting::CutError;
 use relive_store::data_file::{self, Series};
 use relive_store::ring::Ring;
 use relive_trace::control::{IN_USE, mode};
+use relive_trace::interference::{Interference, Kind};
 use relive_trace::manifest::{CutOff, FileEntry, Manifest, State};
 use relive_trace::reader::{self, DataFile};
 use relive_trace::recording::inputs_name;
@@ -75,7 +76,13 @@ pub(super) fn close(shared: &ControlBlock, folder: &Path, cut: &mut Cut) -> Vec<
     cut_off
 }
 
-/// The warnings about unrecorded processes that the user has not seen.
+/// How the recording may have changed the program's verdict.
+pub(super) fn interference(shared: &ControlBlock) -> Vec<Interference> {
+    let kinds = Kind::ALL.into_iter().zip(&shared.control().interference).filter(|(_, first)| first.is_set());
+    kinds.map(|(kind, first)| Interference { kind, text: first.letters().collect() }).collect()
+}
+
+/// The warnings that the user has not seen.
 pub(crate) fn hidden_warnings(shared: &ControlBlock) -> Vec<String> {
     let children = &shared.control().children;
     let count = children.hidden_warnings.load(Acquire) as usize;
@@ -84,7 +91,7 @@ pub(crate) fn hidden_warnings(shared: &ControlBlock) -> Vec<String> {
         String::from_utf8_lossy(&bytes).replace(char::is_control, " ")
     });
     let more = count.checked_sub(children.warnings.len()).filter(|&more| more > 0);
-    kept.chain(more.map(|more| format!("{more} more processes are not recorded"))).collect()
+    kept.chain(more.map(|more| format!("{more} more warnings are left out"))).collect()
 }
 
 /// Truncates the data files, computes their checksums, compresses them and writes the final manifest. A ring
@@ -99,6 +106,7 @@ pub(crate) fn finish(
     manifest.lost_processes = shared.control().children.lost.load(Acquire);
     manifest.expired =
         shared.control().expiries.all().map(|(wait, count)| (wait.awaited().to_owned(), count)).collect();
+    manifest.interference = interference(shared);
     manifest.state = State::Complete;
     manifest.ended_ms = Some(now_ms());
     manifest.outcome = Some(outcome.stored());

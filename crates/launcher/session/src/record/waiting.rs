@@ -12,6 +12,7 @@ use relive_processes::{procfs, syscalls};
 use relive_trace::manifest::Manifest;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
+use std::os::unix::process::parent_id;
 use std::path::Path;
 use std::sync::atomic::Ordering::Acquire;
 use std::time::{Duration, Instant};
@@ -31,6 +32,8 @@ pub(super) struct Session<'a> {
     reached: Option<Limit>,
     pub(super) cut: Cut,
     pub(super) hang_watch: Option<HangWatch>,
+    /// The process id of the hunt for which this run is made.
+    hunt: Option<u32>,
     /// The MPI job because of which the program was killed, if it was.
     pub(super) job: Option<NestedJob>,
 }
@@ -54,6 +57,7 @@ impl<'a> Session<'a> {
             reached: None,
             cut: Cut::default(),
             hang_watch: options.chaos.map(|chaos| HangWatch::start(chaos, folder, manifest)),
+            hunt: options.chaos.and_then(|chaos| chaos.hunt),
             job: None,
         }
     }
@@ -82,6 +86,7 @@ impl<'a> Session<'a> {
                 }
                 Woken::Alarm if self.end_at_job(watched) => continue,
                 Woken::Alarm => Limit::Bytes,
+                Woken::Tick if self.end_with_hunt(watched) => continue,
                 Woken::Tick if self.end_if_hung(watched, blocked) => continue,
                 Woken::Tick if left(self, start).is_none_or(|left| !left.is_zero()) => continue,
                 // The duration counts from when the runtime has registered the first process.
@@ -103,6 +108,15 @@ impl<'a> Session<'a> {
             self.kill_all(watched);
         }
         has_hung
+    }
+
+    /// Kills all processes if the hunt has ended, which it cannot do itself after `SIGKILL`.
+    fn end_with_hunt(&self, watched: &SupervisedChild) -> bool {
+        let has_ended = self.hunt.is_some_and(|hunt| hunt != parent_id());
+        if has_ended {
+            self.kill_all(watched);
+        }
+        has_ended
     }
 
     /// Kills all processes if one of them is about to start an MPI job.

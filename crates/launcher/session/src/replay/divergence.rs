@@ -168,7 +168,7 @@ impl<'a> ReportContext<'a> {
     }
 
     fn broken_invariant(&self) -> String {
-        let statement: String = self.shared.control().broken.statement().collect();
+        let statement: String = self.shared.control().broken.letters().collect();
         format!("internal error: the invariant \"{statement}\" is broken")
     }
 

@@ -10,6 +10,7 @@ use relive_patch::syscalls;
 use relive_rt::state::{control, log};
 use relive_rt::{Mode, mode};
 use relive_sys::front;
+use relive_trace::interference::Kind;
 
 static IS_OFF: AtomicBool = AtomicBool::new(false);
 
@@ -53,6 +54,7 @@ extern "C" fn is_turned_off() -> c_int {
     static IS_REPORTED: AtomicBool = AtomicBool::new(false);
     let is_off = IS_OFF.load(Relaxed);
     if is_off && mode() == Mode::Record && !IS_REPORTED.swap(true, Relaxed) {
+        log::interferes(Kind::LeakCheck, format_args!("it has turned off the sanitizer's leak check"));
         log::line(format_args!(
             "the sanitizer's leak check is off, because it cannot be recorded; ASAN_OPTIONS=detect_leaks=1 runs it \
              and ends the recording there"

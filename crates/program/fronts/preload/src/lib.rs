@@ -64,6 +64,5 @@ static ALLOCATOR: relive_rt::state::allocator::RuntimeAllocator = relive_rt::sta
 
 #[panic_handler]
 fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
-    relive_rt::state::log::line(format_args!("broken invariant in the runtime, the program is aborted: {info}"));
-    relive_sys::linux::syscall::exit_group(125)
+    relive_rt::state::log::fail(format_args!("broken invariant in the runtime, the program is aborted: {info}"))
 }

@@ -13,7 +13,6 @@ use relive_rt::Mode;
 use relive_rt::environment::observed;
 use relive_rt::state::{control, log};
 use relive_sys::front;
-use relive_sys::linux::syscall;
 
 static INTERFACE: Interface = Interface {
     mode: relive_interface::Mode::OtherLevel,
@@ -41,7 +40,7 @@ extern "C" fn look_up_interface(version: u32, _pc: usize) -> Option<&'static Int
         return None;
     }
     if version != VERSION {
-        reject_program(format_args!("{}", Mismatch(version)));
+        log::fail(format_args!("{}", Mismatch(version)));
     }
     Some(&INTERFACE)
 }
@@ -49,7 +48,7 @@ extern "C" fn look_up_interface(version: u32, _pc: usize) -> Option<&'static Int
 extern "C" fn enter_shared_object(object: &Object, access: Access, pc: usize) {
     // glibc refuses only a thread that holds the write lock already. Going on would unlock the object twice.
     if lock::lock_shared_object(object, access, pc) != 0 {
-        reject_program(format_args!(
+        log::fail(format_args!(
             "a thread enters the shared object at {object:p} while it has write access to it (called at {pc:#x}); exit \
              the object before entering it again"
         ));
@@ -76,10 +75,4 @@ unsafe extern "C" fn exchange_observed_value(start: *mut u8, length: usize, pc: 
     // SAFETY: the interface requires `length` writable bytes. C may pass null for none.
     let bytes = if length == 0 { &mut [] } else { unsafe { core::slice::from_raw_parts_mut(start, length) } };
     observed::exchange_observed_bytes(bytes, pc);
-}
-
-/// Prints one line and ends the process with the exit status of relive's own failures.
-fn reject_program(message: fmt::Arguments<'_>) -> ! {
-    log::line(message);
-    syscall::exit_group(125)
 }

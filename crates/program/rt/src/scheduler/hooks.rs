@@ -25,6 +25,7 @@ use relive_sys::linux::syscall::number::{
 use relive_sys::linux::{procfs, syscall};
 use relive_trace::control::flag;
 use relive_trace::control::scheduler::{MEMBERS, option, strategy};
+use relive_trace::interference::Kind as Interference;
 use relive_trace::schedule::Entry;
 
 /// The signals with which libc cancels a thread, and changes the credentials of all threads.
@@ -189,6 +190,7 @@ impl Scheduler for Hooks {
             return true;
         }
         let Some(member) = Queue::lock(parent.tid.get()).add_thread(parent.tid.get(), new.index.get()) else {
+            log::interferes(Interference::RefusedCall, format_args!("it has refused more than {MEMBERS} threads"));
             log::line(format_args!("a thread was not created: the serial level allows {MEMBERS} at a time"));
             return false;
         };

@@ -11,6 +11,7 @@ use super::{log, thread};
 use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use relive_sys::linux::syscall;
 use relive_trace::control::{Control, cause, claim, mode};
+use relive_trace::interference::Kind;
 
 /// Something that always holds in the runtime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -29,7 +30,7 @@ pub(crate) enum Invariant {
 }
 
 impl Invariant {
-    /// The text in messages. At most [`relive_trace::control::invariant::STATEMENT_BYTES_MAX`] bytes are kept.
+    /// The text in messages. At most [`relive_trace::control::first_text::BYTES_MAX`] bytes are kept.
     const fn statement(self) -> &'static str {
         match self {
             Self::OneHolder => "only the holder of a domain runs",
@@ -75,13 +76,14 @@ pub(crate) fn broken(invariant: Invariant) {
 }
 
 fn end_recording(control: &Control, invariant: Invariant) {
-    let is_first = control.broken.set(invariant.statement());
+    let is_first = control.broken.set(invariant.statement().as_bytes());
     // The thread's last event may be half taken, and its records since then may be wrong.
     let clock = thread::current_if_known().map_or(0, thread::Thread::clock);
     control.cut.fetch_min(clock.saturating_sub(1), AcqRel);
     let _ = control.mode.compare_exchange(mode::RECORD, mode::LIMIT_REACHED, AcqRel, Acquire);
     control::notify_launcher();
     if is_first {
+        log::interferes(Kind::OwnFailure, format_args!("the invariant \"{}\" is broken", invariant.statement()));
         log::unrecorded(format_args!(
             "recording stopped: internal error in process {}: the invariant \"{}\" is broken; the program goes on; \
              please report this",
@@ -93,7 +95,7 @@ fn end_recording(control: &Control, invariant: Invariant) {
 
 /// Alarms the launcher as a divergence does. It tells the two apart by [`Control::broken`].
 fn end_replay(control: &Control, invariant: Invariant) -> ! {
-    control.broken.set(invariant.statement());
+    control.broken.set(invariant.statement().as_bytes());
     let report = &control.divergence;
     if report.claimed.compare_exchange(claim::FREE, claim::BEGUN, AcqRel, Relaxed).is_ok() {
         report.cause.store(cause::INVARIANT, Relaxed);

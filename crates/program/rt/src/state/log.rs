@@ -6,6 +6,8 @@ use super::control;
 use core::fmt::{self, Write};
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_sys::linux::syscall;
+use relive_trace::control::flag;
+use relive_trace::interference::Kind;
 
 const STDERR: u32 = 2;
 
@@ -26,31 +28,67 @@ impl Write for Line {
     }
 }
 
-/// Writes one line, `relive: …`, to the program's stderr.
+impl Line {
+    /// A text that doesn't fit is truncated.
+    fn of(text: fmt::Arguments<'_>) -> Self {
+        let mut line = Self { bytes: [0; 400], len: 0 };
+        // `write_str` never fails.
+        let _ = line.write_fmt(text);
+        line
+    }
+
+    fn text(&self) -> &[u8] {
+        &self.bytes[..self.len]
+    }
+}
+
+/// Writes one line, `relive: …`, to the program's stderr. If a test has redirected that, the launcher gets the line instead.
 pub fn line(text: fmt::Arguments<'_>) {
-    let mut line = Line { bytes: [0; 400], len: 0 };
-    // A line that doesn't fit is truncated; `write_str` never fails.
-    let _ = write!(line, "relive: {text}");
+    if is_test() && is_redirected() {
+        return tell_launcher(text);
+    }
+    let mut line = Line::of(format_args!("relive: {text}"));
     line.bytes[line.len] = b'\n';
     syscall::write(STDERR, &line.bytes[..=line.len]);
+}
+
+fn is_test() -> bool {
+    control::control().is_some_and(|control| control.flags & flag::TEST != 0)
+}
+
+/// Whether the process has another stderr than the launcher.
+fn is_redirected() -> bool {
+    let Some(control) = control::control() else { return false };
+    let launchers = control.outputs[1].each_ref().map(|word| word.load(Ordering::Relaxed));
+    syscall::file_identity(STDERR) != Some(launchers)
 }
 
 /// Writes a line about a process that is not recorded. If the program has redirected its stderr, the launcher repeats
 /// the line.
 pub fn unrecorded(text: fmt::Arguments<'_>) {
     line(text);
-    let Some(control) = control::control() else { return };
-    let launchers = control.outputs[1].each_ref().map(|word| word.load(Ordering::Relaxed));
-    if syscall::file_identity(STDERR) != Some(launchers) {
+    if !is_test() && is_redirected() {
         tell_launcher(text);
     }
 }
 
-/// Gives the launcher a line about a process that is not recorded.
+/// Gives the launcher a line to print.
 pub(crate) fn tell_launcher(text: fmt::Arguments<'_>) {
-    let mut line = Line { bytes: [0; 400], len: 0 };
-    let _ = line.write_fmt(text);
-    control::control_block().children.keep_warning(&line.bytes[..line.len]);
+    control::control_block().children.keep_warning(Line::of(text).text());
+}
+
+/// Tells the launcher that the recording may have changed the program's verdict. `text` is a clause for a message.
+pub fn interferes(kind: Kind, text: fmt::Arguments<'_>) {
+    if let Some(control) = control::control() {
+        control.interference[kind as usize].set(Line::of(text).text());
+    }
+}
+
+/// Writes a line about a failure of relive itself, and ends the process with the status for such failures.
+pub fn fail(text: fmt::Arguments<'_>) -> ! {
+    interferes(Kind::OwnFailure, text);
+    line(text);
+    syscall::exit_group(125)
 }
 
 /// Blocks the calling thread until the process ends.

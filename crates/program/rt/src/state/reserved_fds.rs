@@ -9,7 +9,9 @@ use crate::state::control::Mode;
 use core::sync::atomic::{AtomicI32, Ordering};
 use relive_sys::linux::constants::neg_errno::EBADF;
 use relive_sys::linux::syscall;
-use relive_sys::linux::syscall::number::{CLOSE, CLOSE_RANGE, DUP2, DUP3};
+use relive_sys::linux::syscall::number::{
+    CLOSE, CLOSE_RANGE, DUP, DUP2, DUP3, FCNTL, FSTAT, IOCTL, LSEEK, NEWFSTATAT, STATX,
+};
 use relive_trace::control::flag;
 
 /// The trace files that have a reserved descriptor.
@@ -41,7 +43,7 @@ pub(crate) fn get(file: ReservedFd) -> Option<u32> {
 /// Moves `fd` to a high number and keeps it open as the descriptor of `file`. Returns the new descriptor.
 pub(crate) fn reserve(file: ReservedFd, fd: u32) -> u32 {
     let top = syscall::descriptor_limit().min(FD_CEILING);
-    let moved = syscall::duplicate_above(fd, top.saturating_sub(FD_RANGE) as u32);
+    let moved = syscall::duplicate_above(fd, (top - FD_RANGE.min(top / 4)) as u32);
     let kept = match u32::try_from(moved) {
         Ok(moved) => {
             syscall::close(fd);
@@ -80,18 +82,26 @@ pub(crate) const fn may_close(number: usize) -> bool {
     matches!(number, CLOSE | CLOSE_RANGE | DUP2 | DUP3)
 }
 
-/// Emulates a system call that would close a reserved descriptor, sparing that descriptor, and returns its result.
-/// Returns `None` for any other call.
+/// Whether the call would show that a reserved descriptor is open, as to a test that looks for leaked ones.
+#[inline]
+pub(crate) fn is_probed(number: usize, arguments: &[usize; 6]) -> bool {
+    matches!(number, FCNTL | DUP | DUP2 | DUP3 | FSTAT | NEWFSTATAT | STATX | IOCTL | LSEEK)
+        && is_reserved(arguments[0])
+}
+
+/// Emulates a system call that would close or reveal a reserved descriptor, as if that were not open, and returns its
+/// result. Returns `None` for any other call.
 ///
 /// # Safety
 /// The requirements of the system call itself apply.
-pub(crate) unsafe fn emulate_close(
+pub(crate) unsafe fn emulate(
     number: usize,
     arguments: &[usize; 6],
     call: unsafe fn(usize, &[usize; 6]) -> isize,
 ) -> Option<isize> {
     let [first, second, flags, ..] = arguments.map(|argument| argument as u32 as usize);
     match number {
+        _ if is_probed(number, arguments) => Some(EBADF),
         CLOSE if reserved().contains(&Some(first)) => Some(EBADF),
         DUP2 | DUP3 if reserved().contains(&Some(second)) => Some(EBADF),
         CLOSE_RANGE if reserved().into_iter().flatten().any(|fd| (first..=second).contains(&fd)) => {

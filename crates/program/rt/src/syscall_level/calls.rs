@@ -20,6 +20,7 @@ use relive_sys::linux::syscall::number::{
 };
 use relive_sys::linux::syscall_dispatch::plain_call;
 use relive_syscall_table::SignalMask;
+use relive_trace::interference::Kind;
 
 pub(super) const SYSCALL_BYTES: u64 = 2;
 /// The addresses of a program lie below this one.
@@ -138,6 +139,7 @@ pub(super) fn set_thread_pointer(task: &Task, base: usize) -> Outcome {
 
 fn refuse(what: &str) -> Outcome {
     if !is_replay() {
+        log::interferes(Kind::RefusedCall, format_args!("it has refused to {what}"));
         log::line(format_args!(
             "process {}: it can't {what} at the syscall level; the call fails with EPERM",
             control::pid()

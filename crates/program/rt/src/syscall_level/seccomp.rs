@@ -16,6 +16,7 @@ use relive_sys::linux::constants::{SIGKILL, SIGSYS};
 use relive_sys::linux::signal::Info;
 use relive_sys::linux::syscall::number::{EXIT, READ, RT_SIGRETURN, WRITE};
 use relive_sys::linux::syscall::syscall6;
+use relive_trace::interference::Kind;
 
 pub(super) const CALL: usize = 317;
 pub(super) const PR_GET: usize = 21;
@@ -88,6 +89,7 @@ pub(super) fn restore(task: &Task, code: &[u8]) -> bool {
 
 pub(super) fn warn_at_exec(task: &Task) {
     if task.state.filter.get().is_some() {
+        log::interferes(Kind::RefusedCall, format_args!("it has dropped a seccomp filter at an execve"));
         log::line(format_args!(
             "process {}: its seccomp filter is not in force in the program that it executes",
             control::pid()

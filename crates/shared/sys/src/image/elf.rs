@@ -55,7 +55,7 @@ pub const HEADER_BYTES: usize = 56;
 /// How much of a file to read for its program headers, or for the first line of a script.
 pub const HEAD_BYTES: usize = 2048;
 
-fn number<const N: usize>(bytes: &[u8], at: usize) -> Option<u64> {
+pub(super) fn number<const N: usize>(bytes: &[u8], at: usize) -> Option<u64> {
     let bytes = bytes.get(at..at + N)?;
     Some(bytes.iter().rev().fold(0, |value, &byte| value << 8 | u64::from(byte)))
 }

@@ -7,7 +7,7 @@ mod limits;
 mod stat;
 
 pub use limits::{
-    address_space_limit, descriptor_limit, file_limit, forbid_core_dumps, raise_soft_limits, set_file_limit,
+    address_space_limit, data_limit, descriptor_limit, file_limit, forbid_core_dumps, raise_soft_limits, set_file_limit,
 };
 pub use stat::{
     Stat, becomes_readable, combine_key, file_birth, file_identity, file_mode, file_size, file_stat, is_blocking,
@@ -190,6 +190,15 @@ static NEXT: AtomicUsize = AtomicUsize::new(RUNTIME_AREA.start);
 /// The range of the runtime's own mappings, clear of the program's and of sanitizers' ranges. So the program gets the
 /// same addresses in recording and replay, although the runtime maps more in one of them.
 pub const RUNTIME_AREA: core::ops::Range<usize> = 0x2000_0000_0000..0x4000_0000_0000;
+
+/// The part of [`RUNTIME_AREA`] that a process at the syscall level uses. The race detector of Go maps its shadow memory
+/// at fixed addresses below and above it.
+pub const SYSCALL_LEVEL_AREA: core::ops::Range<usize> = 0x2400_0000_0000..0x3000_0000_0000;
+
+/// Makes [`mmap`] use only [`SYSCALL_LEVEL_AREA`]. Call it before the first mapping.
+pub fn use_syscall_level_area() {
+    NEXT.fetch_max(SYSCALL_LEVEL_AREA.start, Ordering::Relaxed);
+}
 
 /// The translator's code cache in a process with the fixed address map. From there a rip-relative operand reaches the
 /// runtime and most libraries.

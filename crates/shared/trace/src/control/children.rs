@@ -14,10 +14,10 @@ pub struct Children {
     pub lost: AtomicU32,
     /// How often neither a process nor the launcher could save a copy of a binary.
     pub failed_copies: AtomicU32,
-    /// How many warnings about unrecorded processes went to a standard error that was redirected.
+    /// How many warnings the user has not seen, because a standard error was redirected.
     pub hidden_warnings: AtomicU32,
     /// The first of these, each padded with zeros. The launcher repeats them.
-    pub warnings: [[AtomicU8; 256]; 4],
+    pub warnings: [[AtomicU8; 400]; 4],
 }
 
 impl Children {

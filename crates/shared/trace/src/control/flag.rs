@@ -56,6 +56,11 @@ pub const AUTO: u32 = 1 << 29;
 pub const DRIVEN: u32 = 1 << 30;
 /// The race detector takes no edge from an unlock to a lock, and so finds the races that another order might show.
 pub const IGNORES_LOCKS: u32 = 1 << 23;
+/// The program is a test, which may check what its children print. So a warning goes to the launcher instead of a
+/// redirected standard error.
+pub const TEST: u32 = 512;
+/// The test must have its native verdict. A program that might not have it when recorded runs unrecorded.
+pub const KEEPS_VERDICT: u32 = 1 << 19;
 /// Every program runs at the syscall level.
 pub const SYSCALL: u32 = 64;
 /// Those programs do that the preloaded library cannot record.

@@ -4,11 +4,12 @@ use super::{Incident, Notice};
 use relive_processes::{private_folder, procfs};
 use relive_store::cutting::CutError;
 use relive_store::file_store::FileStore;
+use relive_store::removal::TraceFolder;
 use relive_store::ring::{Ring, Stale};
 use relive_trace::control::Control;
 use relive_trace::control::flight::Handling;
 use relive_trace::manifest::SavedFor;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::SeqCst;
@@ -188,7 +189,7 @@ fn save(
     moment: u64,
     reason: SavedFor,
 ) -> Result<(PathBuf, Option<Stale>), CutError> {
-    let stale = ring.save(&target, moment, reason).inspect_err(|_| _ = fs::remove_dir_all(&target))?;
+    let stale = ring.save(&target, moment, reason).inspect_err(|_| TraceFolder::created(target.clone()).discard())?;
     // A command that opens the trace reports a damaged copy.
     FileStore::of(&target, cache).take_in(&target);
     Ok((target, stale))

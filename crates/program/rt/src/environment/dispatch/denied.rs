@@ -13,6 +13,7 @@ use relive_sys::linux::constants::neg_errno::{EFAULT, EINVAL};
 use relive_sys::linux::constants::{CLONE_VM, PR_SET_TSC};
 use relive_sys::linux::syscall::number::{CLONE3, COPY_FILE_RANGE, PRCTL};
 use relive_syscall_table::{Denied, Errno, Memory};
+use relive_trace::interference::Kind;
 
 /// Whether the recording must print a once-per-process warning now. Sets `said`.
 fn should_warn(said: &AtomicBool) -> bool {
@@ -41,6 +42,7 @@ pub(crate) fn refuse(number: usize, arguments: &[usize; 6], errno: u16) -> isize
         && is_first_refusal(denied.name())
     {
         let (id, errno) = (control::pid(), Errno(errno));
+        log::interferes(Kind::RefusedCall, format_args!("it has refused a call of {denied}"));
         log::line(format_args!(
             "process {id}: its call of {denied} can't be recorded and fails with {errno}; --order-only allows it"
         ));
@@ -81,6 +83,7 @@ pub(crate) fn report_reserved_descriptor(number: usize) {
 fn report_once(number: usize, case: &str, errno: &str) {
     if let Some(name) = relive_syscall_table::find(number).map(|call| call.name).filter(|name| is_first_refusal(name)) {
         let id = control::pid();
+        log::interferes(Kind::RefusedCall, format_args!("it has refused a call of {name} {case}"));
         log::line(format_args!(
             "process {id}: its call of {name} {case} can't be recorded and fails with {errno}; --order-only allows it"
         ));
@@ -122,6 +125,7 @@ pub(crate) fn pretend_filter(number: usize, arguments: &[usize; 6]) -> isize {
         (STRICT, 0) | (FILTER, _) => {
             if should_warn(&SAID) {
                 let id = control::pid();
+                log::interferes(Kind::RefusedCall, format_args!("it has ignored a seccomp filter"));
                 log::line(format_args!(
                     "process {id}: its seccomp filter is not in force while it is recorded; with --order-only it is, and with --level syscall"
                 ));

@@ -68,8 +68,8 @@ unsafe fn record_call(
         let given = mask.without_reserved(row, arguments);
         let writing = output::begin(thread, number, arguments);
         let answered = proc_exe::read_link(number, arguments)
-            .or_else(|| reserved_fds::emulate_close(number, &given, program_call::program_syscall));
-        if answered.is_some() && matches!(number, DUP2 | DUP3) {
+            .or_else(|| reserved_fds::emulate(number, &given, program_call::program_syscall));
+        if matches!(number, DUP2 | DUP3) && reserved_fds::is_reserved(arguments[1]) {
             denied::report_reserved_descriptor(number);
         }
         let result = answered

@@ -16,7 +16,7 @@ use relive_sys::image::address_map::{EMULATED_VDSO, OWN, SCRATCH, STACK_END};
 use relive_sys::linux::constants::PROT_READ;
 use relive_sys::linux::maps::described::{self, Described};
 use relive_sys::linux::syscall::number::MPROTECT;
-use relive_sys::linux::syscall::{RUNTIME_AREA, combine_key, syscall6};
+use relive_sys::linux::syscall::{RUNTIME_AREA, SYSCALL_LEVEL_AREA, combine_key, syscall6};
 use relive_trace::control::flight::Obstacle;
 use relive_trace::saved_process::{Backing, Item, Mapping, Process};
 use relive_trace::schedule::Mark;
@@ -28,7 +28,8 @@ const POOL: &[u8] = b"/memfd:relive-shared";
 
 /// The mappings of the program, without those of relive and of the kernel.
 fn mappings(wants_details: bool) -> Option<Vec<Described>> {
-    const OTHERS: [Range<usize>; 3] = [SCRATCH..RUNTIME_AREA.end, OWN.start..EMULATED_VDSO, STACK_END..usize::MAX];
+    const OTHERS: [Range<usize>; 4] =
+        [SCRATCH..RUNTIME_AREA.start, SYSCALL_LEVEL_AREA, OWN.start..EMULATED_VDSO, STACK_END..usize::MAX];
     let mut all = Vec::new();
     described::each(wants_details, |found| {
         if !OTHERS.iter().any(|range| range.contains(&found.range.start)) && !found.name.starts_with(b"[v") {

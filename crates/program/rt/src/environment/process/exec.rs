@@ -11,6 +11,7 @@ mod file;
 mod reach;
 mod scratch;
 mod stripped;
+mod unfit;
 
 use super::{single_replay, vfork};
 use crate::environment::code::jit;
@@ -33,6 +34,7 @@ use relive_sys::linux::spare_fds;
 use relive_sys::linux::syscall::number::{EXECVE, PRCTL, PRLIMIT64};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::ENV_CONTROL;
+use relive_trace::interference::Kind;
 use scratch::{STAGE0_ARGUMENTS, Scratch, each_pointer, text};
 pub(crate) use scratch::{release, reset_after_fork};
 
@@ -82,13 +84,18 @@ unsafe fn start(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isize
         let count = each_pointer(list, |_, _| true);
         let Some((scratch, words)) = scratch::borrow(count.unwrap_or(0)) else { return ENOMEM };
         scratch.is_static = 0;
-        if count.is_none() || spare_fds::run(|| file::find(number, arguments, scratch)).flatten().is_none() {
+        let mut sanitizer = None;
+        let find = || file::find(number, arguments, scratch, &mut sanitizer);
+        if count.is_none() || spare_fds::run(find).flatten().is_none() {
             scratch.file[0] = 0;
         }
         let control = control.filter(|&path| path != 0).map(|path| CStr::from_ptr(path as *const _));
         let result = match control::mode() {
             Mode::Replay => replay(thread, number, arguments, control.is_some(), scratch, words),
-            _ => record(thread, number, arguments, control, scratch, words),
+            _ => {
+                let unfit = if scratch.file[0] == 0 { None } else { unfit::obstacle(sanitizer, environment, scratch) };
+                record(thread, number, arguments, (control, unfit), scratch, words)
+            }
         };
         release(syscall::getpid());
         result
@@ -99,7 +106,7 @@ unsafe fn record(
     thread: &Thread,
     number: usize,
     arguments: &[usize; 6],
-    control: Option<&CStr>,
+    (control, unfit): (Option<&CStr>, Option<Obstacle>),
     scratch: &mut Scratch,
     words: &mut [usize],
 ) -> isize {
@@ -110,6 +117,7 @@ unsafe fn record(
         if let Some(handover) = proc_exe::handover().filter(|_| scratch.file[0] != 0 || scratch.is_static != 0) {
             let found = match (scratch.is_static, scratch.is_go) {
                 _ if chunk::is_lost() => Err(Obstacle::ParentLost),
+                _ if let Some(obstacle) = unfit => Err(obstacle),
                 (0, 0) => reach::find_stage0(CStr::from_ptr(handover.starter), control),
                 (0, _) => Err(Obstacle::Go),
                 _ => Err(Obstacle::Static),
@@ -119,6 +127,9 @@ unsafe fn record(
                 Err(why) => {
                     let (id, name) = (syscall::getpid(), text(&scratch.name).to_str().unwrap_or("(name is not UTF-8)"));
                     log::unrecorded(format_args!("process {id}: {name} is not recorded: {why}"));
+                    if matches!(why, Obstacle::Sanitizer(_)) {
+                        log::interferes(Kind::Sanitizer, format_args!("{name} can't be recorded: {why}"));
+                    }
                     scratch.file[0] = 0;
                     stack = WITHOUT_SESSION;
                 }

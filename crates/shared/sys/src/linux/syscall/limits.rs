@@ -29,6 +29,11 @@ pub fn address_space_limit() -> u64 {
     limit(RLIMIT_AS)[0]
 }
 
+/// The soft limit on private writable memory (`RLIMIT_DATA`), in bytes.
+pub fn data_limit() -> u64 {
+    limit(linux_raw_sys::general::RLIMIT_DATA as usize)[0]
+}
+
 /// How many descriptors the process may have open.
 pub fn descriptor_limit() -> u64 {
     limit(RLIMIT_NOFILE)[0]

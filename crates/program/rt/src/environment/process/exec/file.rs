@@ -8,6 +8,7 @@ use crate::state::control::{self, Mode};
 use crate::state::path::join;
 use relive_patch::nondet::is_loader;
 use relive_sys::image::elf::{Elf, is_go, script};
+use relive_sys::image::sanitizer::Sanitizer;
 use relive_sys::linux::constants::neg_errno::{EAGAIN, EINVAL, ENOSYS, EPERM};
 use relive_sys::linux::constants::{self, AT_EMPTY_PATH, PATH_MAX, X_OK};
 use relive_sys::linux::copy_file::{Content, save_file};
@@ -17,8 +18,14 @@ use relive_trace::control::flag;
 
 const AT_FDCWD: u32 = constants::AT_FDCWD as u32;
 
-/// Fills in the paths for the stage-0 loader. Returns `None` if the call should go to the kernel unchanged.
-pub(super) fn find(number: usize, arguments: &[usize; 6], scratch: &mut Scratch) -> Option<()> {
+/// Fills in the paths for the stage-0 loader. Returns `None` if the call should go to the kernel unchanged. Sets
+/// `sanitizer` to that of the program.
+pub(super) fn find(
+    number: usize,
+    arguments: &[usize; 6],
+    scratch: &mut Scratch,
+    sanitizer: &mut Option<Sanitizer>,
+) -> Option<()> {
     let (folder, path, flags) =
         if number == EXECVE { (AT_FDCWD, arguments[0], 0) } else { (arguments[0] as u32, arguments[1], arguments[4]) };
     read_text(path, &mut scratch.path)?;
@@ -53,7 +60,7 @@ pub(super) fn find(number: usize, arguments: &[usize; 6], scratch: &mut Scratch)
     if let Some(again) = again {
         syscall::close(again);
     }
-    let is_found = can_start(scratch) && (is_same || save_nameless(fd, scratch).is_some());
+    let is_found = can_start(scratch, sanitizer) && (is_same || save_nameless(fd, scratch).is_some());
     syscall::close(fd);
     is_found.then_some(())
 }
@@ -72,7 +79,7 @@ fn save_nameless(fd: u32, scratch: &mut Scratch) -> Option<()> {
 }
 
 /// Whether the kernel would execute the file as a dynamically linked program, or as a script whose interpreter is one.
-fn can_start(scratch: &mut Scratch) -> bool {
+fn can_start(scratch: &mut Scratch, sanitizer: &mut Option<Sanitizer>) -> bool {
     const INTERPRETERS: usize = 5;
     scratch.next = scratch.path;
     for _ in 0..=INTERPRETERS {
@@ -80,7 +87,7 @@ fn can_start(scratch: &mut Scratch) -> bool {
             return false;
         }
         let Some(fd) = open(&scratch.next) else { return false };
-        let next = inspect(fd, scratch);
+        let next = inspect(fd, scratch, sanitizer);
         syscall::close(fd);
         match next {
             Next::Runs => return true,
@@ -99,7 +106,7 @@ enum Next {
     No,
 }
 
-fn inspect(fd: u32, scratch: &mut Scratch) -> Next {
+fn inspect(fd: u32, scratch: &mut Scratch, sanitizer: &mut Option<Sanitizer>) -> Next {
     let mut capabilities = [0u8; 64];
     let (attribute, value) = (c"security.capability".as_ptr().addr(), capabilities.as_mut_ptr().addr());
     // SAFETY: the name is NUL-terminated, and the buffer has the stated size.
@@ -113,6 +120,7 @@ fn inspect(fd: u32, scratch: &mut Scratch) -> Next {
         return if join(&mut scratch.next, [interpreter]).is_some() { Next::Interpreter } else { Next::No };
     }
     let read = |into: &mut [u8], at| usize::try_from(syscall::read_at(fd, into, at as u64)).unwrap_or(0);
+    *sanitizer = Sanitizer::of_program(head, &mut scratch.names, read);
     let takes_any = control::has_flag(flag::SYSCALL_IF_NEEDED);
     scratch.is_go = u32::from(!takes_any && is_go(head, read));
     let has_no_loader = Elf::read(head).is_some_and(|elf| elf.interpreter(head).is_none());

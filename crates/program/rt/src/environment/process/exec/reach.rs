@@ -4,11 +4,13 @@
 use crate::state::launcher_fds;
 use core::ffi::CStr;
 use relive_patch::syscalls::program_call::program_syscall;
+use relive_sys::image::sanitizer::{LEAK_CHECK_OBSTACLE, Sanitizer};
 use relive_sys::linux::constants::neg_errno::EACCES;
 use relive_sys::linux::constants::{AT_EMPTY_PATH, X_OK};
 use relive_sys::linux::spare_fds;
 use relive_sys::linux::syscall::number::{ACCESS, EXECVE, EXECVEAT, GETRESGID, GETRESUID};
 use relive_sys::linux::syscall::{self, syscall6};
+use relive_sys::linux::tight_limit::TightLimit;
 use relive_trace::fd_passing::FdRequest;
 
 const R_OK: usize = 4;
@@ -40,6 +42,12 @@ pub enum Obstacle {
     Sandbox,
     /// The process that starts it has no data file, so a replay could not reach it.
     ParentLost,
+    /// Its sanitizer needs the addresses at which relive keeps its own memory.
+    Sanitizer(Sanitizer),
+    /// It is part of a test, and a recording would skip its sanitizer's leak check.
+    LeakCheck,
+    /// It is part of a test, and might fail for this limit only when recorded.
+    Limit(TightLimit),
 }
 
 impl core::fmt::Display for Obstacle {
@@ -54,6 +62,11 @@ impl core::fmt::Display for Obstacle {
             Self::Go => {
                 f.write_str("it is a Go program, whose stacks are too small for this level; --level syscall records it")
             }
+            Self::Sanitizer(sanitizer) => {
+                write!(f, "it is built with {}, which has no room for what records it", sanitizer.name())
+            }
+            Self::LeakCheck => f.write_str(LEAK_CHECK_OBSTACLE),
+            Self::Limit(limit) => limit.fmt(f),
             Self::OutOfReach(user) => write!(f, "user {user} can't open the recorder's files"),
         }
     }

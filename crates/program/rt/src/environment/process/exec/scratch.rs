@@ -32,6 +32,8 @@ pub(super) struct Scratch {
     pub(super) next: [u8; PATH_MAX],
     /// The first bytes of that file.
     pub(super) head: [u8; HEAD_BYTES],
+    /// A part of its string table. Only the pages that are needed get touched.
+    pub(super) names: [u8; 16 * PAGE],
     /// Nonzero if a Go compiler built the program.
     pub(super) is_go: u32,
     /// Nonzero if the program needs no dynamic loader and is not itself one.

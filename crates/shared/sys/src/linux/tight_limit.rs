@@ -1,0 +1,53 @@
+//! The resource limits under which a test could fail only because it is recorded.
+//!
+//! What the runtime takes counts against the limits of the recorded process. A limit on file size needs no check: it
+//! only ends the recording.
+
+use super::syscall::{address_space_limit, data_limit, descriptor_limit};
+use core::fmt;
+
+/// The translator reserves 4 GiB. A test that may use sixteen times as much is unlikely to miss them.
+const MEMORY_BYTES_MIN: u64 = 64 << 30;
+/// The runtime keeps two descriptors, and needs some more for a moment.
+const DESCRIPTORS_MIN: u64 = 64;
+
+/// Such a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TightLimit {
+    /// `RLIMIT_AS`.
+    AddressSpace,
+    /// `RLIMIT_DATA`.
+    Data,
+    /// `RLIMIT_NOFILE`.
+    Descriptors,
+}
+
+impl TightLimit {
+    /// The first that the calling process has.
+    pub fn current() -> Option<Self> {
+        if address_space_limit() < MEMORY_BYTES_MIN {
+            Some(Self::AddressSpace)
+        } else if data_limit() < MEMORY_BYTES_MIN {
+            Some(Self::Data)
+        } else if descriptor_limit() < DESCRIPTORS_MIN {
+            Some(Self::Descriptors)
+        } else {
+            None
+        }
+    }
+}
+
+impl fmt::Display for TightLimit {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let gib = MEMORY_BYTES_MIN >> 30;
+        match self {
+            Self::AddressSpace => {
+                write!(out, "relive's memory would count against its limit (ulimit -v) of under {gib} GiB")
+            }
+            Self::Data => write!(out, "relive's memory would count against its limit (ulimit -d) of under {gib} GiB"),
+            Self::Descriptors => {
+                write!(out, "relive's files would count against its limit (ulimit -n) of under {DESCRIPTORS_MIN}")
+            }
+        }
+    }
+}
