@@ -14,6 +14,7 @@ use relive_patch::analysis::functions::{CodeAnalysis, File};
 use relive_patch::atomics::effects::{counter_read_length, replace_counter};
 use relive_patch::atomics::{self, Hooks, Site, Traps, hops};
 use relive_patch::rewrite::saved_regs::SavedRegisters;
+use relive_patch::rewrite::taken;
 use relive_rt::environment::code::atomics::{ordered, sites};
 use relive_rt::state::control;
 use relive_sys::abi::tls;
@@ -76,6 +77,10 @@ fn patch_mapping(range: &Range<usize>, file: &File, offset: usize, wanted: Atomi
     let is_found = |&at: &usize| found.iter().chain(&short).any(|site| site.offset as usize == at);
     let mut is_whole = moves.iter().all(is_found) && hops.len() == short.len();
     atomics::forget(&range);
+    if !control::has_environment() {
+        // The runtime does not see `munmap` then, and an earlier module may have had these addresses.
+        taken::forget(&range);
+    }
     if role().is_contained() {
         found = without_counter_reads(&found, code, &range);
         found.extend(hops.iter().map(|hop| hop.site));

@@ -1,6 +1,7 @@
 //! Puts wrappers around the functions of glibc's allocator, and finds the parts of it that glibc does not export.
 
 use crate::analysis::decode::{Instruction, MAX_INSTRUCTION_BYTES};
+use crate::rewrite::taken;
 use crate::rewrite::window::relocate::Code;
 use crate::syscalls::{map_near, protect, reaches};
 use core::ops::Range;
@@ -145,14 +146,18 @@ pub unsafe fn wrap<const COUNT: usize>(functions: &[Wrapped; COUNT]) -> Option<[
     // SAFETY: guaranteed by the caller. The stubs were just mapped, and the code is writable while it is patched.
     unsafe {
         for (index, wrapped) in functions.iter().enumerate() {
-            let (original, jump) = write_stub(stubs + index * STUB_BYTES, *wrapped)?;
+            let (original, window, jump) = write_stub(stubs + index * STUB_BYTES, *wrapped)?;
             originals[index] = original;
-            jumps[index] = Some(jump);
+            jumps[index] = Some((window, jump));
         }
         if protect(stubs, stubs + PAGE, false) != 0 || protect(start, end, true) != 0 {
             return None;
         }
-        for jump in jumps.iter().flatten() {
+        // An alias must still see the original instructions.
+        for (window, _) in jumps.iter().flatten() {
+            taken::take_relocated(window.start, core::slice::from_raw_parts(window.start as *const u8, window.len()));
+        }
+        for (_, jump) in jumps.iter().flatten() {
             jump.write();
         }
         protect(start, end, false);
@@ -160,9 +165,9 @@ pub unsafe fn wrap<const COUNT: usize>(functions: &[Wrapped; COUNT]) -> Option<[
     Some(originals)
 }
 
-/// Writes a far jump to the wrapper, and after it the function's first instructions. Returns their address, and the
-/// jump that is to replace them.
-unsafe fn write_stub(address: usize, Wrapped { function, wrapper }: Wrapped) -> Option<(usize, Code)> {
+/// Writes a far jump to the wrapper, and after it the function's first instructions. Returns their new address,
+/// their present addresses, and the jump that is to replace them.
+unsafe fn write_stub(address: usize, Wrapped { function, wrapper }: Wrapped) -> Option<(usize, Range<usize>, Code)> {
     /// `jmp [rip + 0]`
     const FAR_JUMP: [u8; 6] = [0xFF, 0x25, 0, 0, 0, 0];
     // SAFETY: the caller passes a readable function and a writable stub.
@@ -171,6 +176,9 @@ unsafe fn write_stub(address: usize, Wrapped { function, wrapper }: Wrapped) -> 
         let entry = if is_marked { function + ENDBR64.len() } else { function };
         let mut ends = instructions(entry).map(|(at, found)| at + found.length);
         let rest = ends.find(|&end| end >= entry + BRANCH_BYTES)?;
+        if !taken::is_free(&(entry..rest)) {
+            return None;
+        }
         let mut stub = Code::at(address, STUB_BYTES);
         stub.put(&FAR_JUMP)?;
         stub.put(&wrapper.to_le_bytes())?;
@@ -180,6 +188,6 @@ unsafe fn write_stub(address: usize, Wrapped { function, wrapper }: Wrapped) -> 
         stub.write();
         let mut jump = Code::at(entry, BRANCH_BYTES);
         jump.jump(if reaches(entry, wrapper) { wrapper } else { address })?;
-        Some((original, jump))
+        Some((original, entry..rest, jump))
     }
 }

@@ -24,6 +24,8 @@
 
 pub mod site;
 
+use crate::rewrite::taken;
+use crate::syscalls::LOW_STUBS_END;
 use core::ops::Range;
 use relive_sys::image::address_map::{PROGRAM, STUB_AREA};
 use relive_sys::linux::constants::PAGE;
@@ -66,7 +68,7 @@ pub const LEAD_BYTES: usize = 64;
 const _: () = assert!(ENTRY + LEAD_BYTES + 64 + MAX_CHECKS * CHECK_BYTES <= STUB_BYTES);
 /// The reserved areas for stubs: near a non-PIE program, near a PIE program, and near the libraries. The runtime maps
 /// nothing else there.
-const STUB_AREAS: [usize; 3] = [0x3FF0_0000, PROGRAM - 0x20_0000, STUB_AREA.end];
+const STUB_AREAS: [usize; 3] = [LOW_STUBS_END, PROGRAM - 0x20_0000, STUB_AREA.end];
 const STUB_AREA_BYTES: usize = MAX_STUBS * STUB_BYTES;
 /// `int3`.
 pub const TRAP: u8 = 0xCC;
@@ -217,6 +219,14 @@ pub unsafe fn leave_stub(context: &mut Context) {
     context.set_register(RDX, rdx);
     context.set_register(R11, r11);
     context.set_register(RSP, frame + FRAME_BYTES as u64);
+}
+
+/// Whether a breakpoint can be a jump in the window of `window_bytes` at `start`.
+///
+/// A breakpoint relocates the code as it is in memory, so it may lie on top of another patch, and it is not added to the
+/// record of [`taken`] bytes. But that code does not show where the stubs of other patches return.
+pub fn can_jump(start: usize, window_bytes: usize) -> bool {
+    window_bytes >= JUMP_BYTES && !taken::is_entered(&(start..start + JUMP_BYTES))
 }
 
 /// The original bytes that a breakpoint overwrote.

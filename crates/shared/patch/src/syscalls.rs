@@ -22,6 +22,9 @@ pub mod cancellable;
 mod find;
 pub mod program_call;
 
+use crate::old_rules;
+use crate::rewrite::taken;
+use crate::storage::Slots;
 use relive_sys::image::address_map::STUB_AREA;
 use relive_sys::linux::constants::{PAGE, READ_WRITE};
 use relive_sys::linux::syscall::{number, syscall6};
@@ -297,12 +300,17 @@ pub unsafe fn redirect(start: usize, end: usize, handlers: Handlers, find: impl 
     CANCELLABLE_HANDLER.0.store(handlers.cancellable as *mut (), Ordering::Release);
     let bytes = (count * STUB_BYTES).next_multiple_of(PAGE);
     let Some(stubs) = map_near(start, end, bytes) else { return 0 };
+    let mut made = 0;
     // SAFETY: guaranteed by the caller; the code is writable while it is patched, and the stubs were just mapped.
     unsafe {
         if protect(start, end, true) != 0 {
             return 0;
         }
         for (index, site) in sites.as_slice().iter().enumerate() {
+            let window = start + site.start()..start + site.back();
+            if !taken::is_free(&window) {
+                continue;
+            }
             let stub = stubs + index * STUB_BYTES;
             let (back, routine) = match site.form {
                 RETURNS => (stub + STUB_RET_OFFSET, AFTER[0].1),
@@ -313,19 +321,23 @@ pub unsafe fn redirect(start: usize, end: usize, handlers: Handlers, find: impl 
                 cancellable::stub_found(code(), site.at);
             }
             write_stub(stub, &code()[site.start()..site.at], back, routine as usize, start + site.at);
-            let patched = start + site.start();
             let mut jump = [0xE9, 0, 0, 0, 0];
-            jump[1..].copy_from_slice(&distance(patched + JUMP_BYTES, stub).to_le_bytes());
-            core::ptr::copy_nonoverlapping(jump.as_ptr(), patched as *mut u8, JUMP_BYTES);
+            jump[1..].copy_from_slice(&distance(window.start + JUMP_BYTES, stub).to_le_bytes());
+            core::ptr::copy_nonoverlapping(jump.as_ptr(), window.start as *mut u8, JUMP_BYTES);
+            if site.form != RETURNS {
+                taken::add_entry(window.end);
+            }
+            taken::take(window);
+            made += 1;
         }
         protect(start, end, false);
         protect(stubs, stubs + bytes, false);
     }
-    count
+    made
 }
 
-/// Overwrites the entry of the first function of each pair with a jump to the second. Returns `false` if the code
-/// cannot be made writable.
+/// Overwrites the entry of the first function of each pair with a jump to the second. Returns `false`, with
+/// nothing changed, if another patch has taken some of the bytes or the code cannot be made writable.
 ///
 /// # Safety
 /// The functions must be longer than the jump, have the signatures of their replacements, and lie in one code mapping.
@@ -335,6 +347,9 @@ pub unsafe fn divert(functions: &[(usize, usize)]) -> bool {
     const FAR_JUMP_BYTES: usize = 14;
     let entries = || functions.iter().map(|&(function, _)| function);
     let (Some(start), Some(last)) = (entries().min(), entries().max()) else { return true };
+    if !entries().all(|function| taken::is_free(&(function..function + FAR_JUMP_BYTES))) {
+        return false;
+    }
     // SAFETY: guaranteed by the caller; the code is writable while it is patched.
     unsafe {
         let end = last + FAR_JUMP_BYTES;
@@ -345,6 +360,7 @@ pub unsafe fn divert(functions: &[(usize, usize)]) -> bool {
             let mut jump = [0xFF, 0x25, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
             jump[6..].copy_from_slice(&target.to_le_bytes());
             core::ptr::copy_nonoverlapping(jump.as_ptr(), function as *mut u8, FAR_JUMP_BYTES);
+            taken::take(function..function + FAR_JUMP_BYTES);
         }
         protect(start, end, false);
     }
@@ -386,19 +402,24 @@ unsafe fn write_stub(address: usize, relocated: &[u8], back: usize, routine: usi
     unsafe { core::ptr::copy_nonoverlapping(whole.as_ptr(), address as *mut u8, STUB_BYTES) };
 }
 
-/// The start and end of each stub area outside [`STUB_AREA`]. A start of 0 ends the list.
-static OTHER_STUB_AREAS: [[AtomicUsize; 2]; 64] = [const { [const { AtomicUsize::new(0) }; 2] }; 64];
+/// The start and end of each stub area outside [`STUB_AREA`].
+// SAFETY: these are integers.
+static OTHER_STUB_AREAS: Slots<[AtomicUsize; 2]> = unsafe { Slots::new() };
+/// Under the old rules, further areas do not count as stubs.
+const OLD_MAX_AREAS: usize = 64;
+/// The end of the stubs above a program that is not position-independent. Those of breakpoints follow.
+pub(crate) const LOW_STUBS_END: usize = 0x3FF0_0000;
 
 /// Whether `pc` is in a stub, where a thread is just before or just after its patched instruction.
 pub fn is_in_stub(pc: usize) -> bool {
     let holds =
-        |[start, end]: &[AtomicUsize; 2]| (start.load(Ordering::Relaxed)..end.load(Ordering::Relaxed)).contains(&pc);
-    STUB_AREA.contains(&pc)
-        || OTHER_STUB_AREAS.iter().take_while(|[start, _]| start.load(Ordering::Relaxed) != 0).any(holds)
+        |[start, end]: &[AtomicUsize; 2]| pc < end.load(Ordering::Acquire) && start.load(Ordering::Relaxed) <= pc;
+    STUB_AREA.contains(&pc) || OTHER_STUB_AREAS.iter().any(holds)
 }
 
 /// Maps `bytes` for stubs within jump range of the code at `start..end`: in the reserved area, or else at the first
-/// free address below the code.
+/// free address below the code. A program that is not position-independent has only 4 MiB below it, so its stubs may
+/// also lie far above it.
 pub(crate) fn map_near(start: usize, end: usize, bytes: usize) -> Option<usize> {
     const STEP: usize = 64 * 1024;
     const REACH: usize = 1 << 30;
@@ -409,12 +430,19 @@ pub(crate) fn map_near(start: usize, end: usize, bytes: usize) -> Option<usize> 
             return Some(at);
         }
     }
-    let first = (start & !(STEP - 1)).checked_sub(bytes.next_multiple_of(STEP))?;
-    let below = (0..REACH / STEP).map_while(|i| first.checked_sub(i * STEP));
-    let found = below.take_while(|&at| end - at < REACH).find(|&at| map_at(at, bytes))?;
-    if let Some([start, end]) = OTHER_STUB_AREAS.iter().find(|[start, _]| start.load(Ordering::Relaxed) == 0) {
-        end.store(found + bytes, Ordering::Relaxed);
+    let map_below = |top: usize| {
+        let first = (top & !(STEP - 1)).checked_sub(bytes.next_multiple_of(STEP))?;
+        let below = (0..REACH / STEP).map_while(|i| first.checked_sub(i * STEP));
+        below.take_while(|&at| end.abs_diff(at) < REACH).find(|&at| map_at(at, bytes))
+    };
+    let found = match map_below(start) {
+        None if end < LOW_STUBS_END && !old_rules::apply() => map_below(LOW_STUBS_END)?,
+        found => found?,
+    };
+    if !old_rules::forbid(OTHER_STUB_AREAS.len() + 1, OLD_MAX_AREAS) {
+        let [start, end] = OTHER_STUB_AREAS.add()?;
         start.store(found, Ordering::Relaxed);
+        end.store(found + bytes, Ordering::Release);
     }
     Some(found)
 }

@@ -2,6 +2,7 @@
 //! symbol lookup.
 
 use crate::analysis::decode::{self, MAX_INSTRUCTION_BYTES};
+use crate::rewrite::taken;
 use crate::rewrite::window::relocate::Code;
 use core::ops::Range;
 use relive_sys::image::exports::Exports;
@@ -105,10 +106,16 @@ impl Vdso {
             let preserved = preserved.filter(|_| free.end == self.start + length);
             let entry = preserved
                 .and_then(|at| relocate_entry(&*(at as *const [u8; JUMP.len() + MAX_INSTRUCTION_BYTES]), at, &free));
-            if let Some(code) = &entry {
+            if let Some((code, relocated)) = &entry {
                 code.write();
+                taken::take(free.start..code.address());
+                taken::add_entry(relocated.end);
             }
             for (address, target) in functions {
+                if !taken::is_free(&(address..address + JUMP.len())) {
+                    continue;
+                }
+                taken::take(address..address + JUMP.len());
                 let mut code = JUMP;
                 code[2..10].copy_from_slice(&target.to_le_bytes());
                 core::ptr::copy_nonoverlapping(code.as_ptr(), address as *mut u8, code.len());
@@ -120,8 +127,8 @@ impl Vdso {
 }
 
 /// Assembles a trampoline for the address range `free`: the instructions that [`JUMP`] overwrites in the function at
-/// `from`, and a jump to the rest of it.
-fn relocate_entry(function: &[u8], from: usize, free: &Range<usize>) -> Option<Code> {
+/// `from`, and a jump to the rest of it. Also returns the addresses of those instructions.
+fn relocate_entry(function: &[u8], from: usize, free: &Range<usize>) -> Option<(Code, Range<usize>)> {
     let mut code = Code::at(free.start, free.len());
     let mut at = if function.starts_with(&ENDBR64) { ENDBR64.len() } else { 0 };
     while at < JUMP.len() {
@@ -129,12 +136,12 @@ fn relocate_entry(function: &[u8], from: usize, free: &Range<usize>) -> Option<C
         code.relocate(&function[at..at + length], from + at)?;
         // In some kernels the function is only a jump, followed by padding.
         if matches!(function[at], 0xE9 | 0xEB) {
-            return Some(code);
+            return Some((code, from..from + JUMP.len()));
         }
         at += length;
     }
     code.jump(from + at)?;
-    Some(code)
+    Some((code, from..from + at))
 }
 
 #[cfg(test)]
@@ -160,7 +167,7 @@ mod tests {
     fn function_entries_of_other_kernels_are_relocated() {
         let bytes = |function: &[u8], capacity: usize| {
             let function = [function, &[0xCC; 32]].concat();
-            relocate_entry(&function, 0x1000, &(0x2000..0x2000 + capacity)).map(|code| code.address() - 0x2000)
+            relocate_entry(&function, 0x1000, &(0x2000..0x2000 + capacity)).map(|(code, _)| code.address() - 0x2000)
         };
         assert_eq!(bytes(b"\xF3\x0F\x1E\xFA\xE9\x00\xFD\xFF\xFF", 64), Some(5), "endbr64; jmp");
         let compares = b"\x83\xFF\x0F\x77\x70\x55\xB8\x01\0\0\0\x89\xF9";

@@ -107,4 +107,6 @@ quirks! {
     pushes_all_registers before 19,
     /// The dependencies of the locks of stdio's streams are not stored.
     lacks_stream_dependencies before 19,
+    /// Patches may overlap, and size limits leave instructions as traps, such as each `rdtsc` in over 16 MiB of code.
+    has_old_patch_rules before 20,
 }

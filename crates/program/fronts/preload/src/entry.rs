@@ -8,9 +8,9 @@ use core::ffi::{CStr, c_char, c_int, c_void};
 use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_patch::handover;
 use relive_patch::syscalls::cancellable;
-use relive_rt::environment::dispatch;
 use relive_rt::environment::process::exec;
 use relive_rt::environment::signals::fatal;
+use relive_rt::environment::{code, dispatch};
 use relive_rt::gate::operation::Action;
 use relive_rt::gate::steering::steering;
 use relive_rt::lifecycle;
@@ -82,6 +82,8 @@ unsafe fn start_up(arguments: &[*const core::ffi::c_char], strings: Strings) {
     cancellable::look_up();
     let unknown_layout = crate::layout::probe();
     lifecycle::start(found);
+    // SAFETY: the handover is never unmapped, nor is its table of traps.
+    code::start(handover.and_then(|handover| unsafe { (*handover).patched_sites }));
     // SAFETY: the handover is never unmapped.
     if handover.is_some_and(|handover| unsafe { (*handover).needs_replay }) {
         lifecycle::exit_unless_replayed();

@@ -12,6 +12,7 @@ use core::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64, Ordering};
 use relive_patch::analysis::functions::File;
 use relive_patch::handover::Handover;
 use relive_patch::nondet::{self, Kind, NondetResult, PatchedSites, ScanCache};
+use relive_patch::old_rules;
 use relive_sys::abi::cpuid::restrict_hwcap2;
 use relive_sys::image::address_map::{CONTROL, HANDOVER};
 use relive_sys::linux::constants::{READ_WRITE, SIGILL};
@@ -77,6 +78,9 @@ pub(crate) fn start(passed: &Passed) -> Option<&'static PatchedSites> {
     unsafe { places.set_leaves(leaves) };
     if quirks().lacks_processor_state {
         places.leave_lsl_alone();
+    }
+    if quirks().has_old_patch_rules {
+        old_rules::select();
     }
     nondet::install(SIGILL, 0, on_trap).then_some(places)
 }

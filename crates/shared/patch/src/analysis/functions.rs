@@ -13,11 +13,12 @@ mod symbols;
 pub use symbols::each_function;
 
 use crate::analysis::decode::{Instruction, length};
+use crate::old_rules;
 use core::cell::OnceCell;
 use core::ops::Range;
 use marks::OffsetSet;
 use reachable::Reachability;
-use relive_sys::image::elf::{EXECUTABLE, Elf, LOAD, Segment};
+use relive_sys::image::elf::{EXECUTABLE, Elf, HEADER_BYTES, LOAD, Segment};
 use relive_sys::linux::constants;
 use relive_sys::linux::syscall::{self, Stat};
 
@@ -27,7 +28,8 @@ const PT_GNU_EH_FRAME: u32 = 0x6474_E550;
 /// the table.
 const HEAD: [u8; 4] = [1, 0x1B, 0x03, 0x3B];
 const ENTRY_BYTES: usize = 8;
-/// Linkers emit four to ten `PT_LOAD` segments. A file with more than this limit is not analysed.
+/// How many `PT_LOAD` segments are kept parsed. Linkers emit four to ten, and each run of `patchelf` may add one. Under
+/// the old rules, a file with more is not analysed.
 const LOADED_MAX: usize = 32;
 
 /// An open file that is mapped whole when its bytes are first needed.
@@ -49,7 +51,7 @@ impl File {
 
     /// The scan-cache key for a range of the file, see [`Stat::range_key`]. `None` unless it is a regular file.
     pub fn range_key(&self, length: usize, offset: usize) -> Option<u64> {
-        self.stat.map(|stat| stat.range_key(length, offset))
+        self.stat.map(|stat| old_rules::cache_key(stat.range_key(length, offset)))
     }
 
     /// The file descriptor.
@@ -259,8 +261,10 @@ pub fn each_function_start(file: &[u8], mut each: impl FnMut(usize)) {
 #[derive(Debug)]
 struct Functions<'a> {
     file: &'a [u8],
-    /// The `PT_LOAD` segments and their number, parsed once because there may be a hundred thousand queries.
+    /// The first `PT_LOAD` segments and their number, parsed once because there may be a hundred thousand queries.
     loaded: ([Option<Segment>; LOADED_MAX], usize),
+    /// The program headers after those.
+    rest: Elf,
     /// The `.eh_frame_hdr` segment and its number of entries.
     table: Option<(Segment, usize)>,
 }
@@ -281,11 +285,19 @@ impl<'a> Functions<'a> {
         };
         let table = elf.segments(file).find(|segment| segment.kind == PT_GNU_EH_FRAME).and_then(known);
         let mut loaded = ([None; LOADED_MAX], 0);
-        for segment in elf.segments(file).filter(|segment| segment.kind == LOAD) {
-            *loaded.0.get_mut(loaded.1)? = Some(segment);
+        let mut rest = Elf { count: 0, ..elf };
+        for (index, segment) in elf.segments(file).enumerate().filter(|(_, segment)| segment.kind == LOAD) {
+            if old_rules::forbid(loaded.1 + 1, LOADED_MAX) {
+                return None;
+            }
+            if loaded.1 == LOADED_MAX {
+                rest = Elf { headers: elf.headers + index * HEADER_BYTES, count: elf.count - index, ..elf };
+                break;
+            }
+            loaded.0[loaded.1] = Some(segment);
             loaded.1 += 1;
         }
-        Some(Self { file, loaded, table })
+        Some(Self { file, loaded, rest, table })
     }
 
     /// The executable segment that contains the file offset.
@@ -305,7 +317,8 @@ impl<'a> Functions<'a> {
 
     fn loaded(&self) -> impl Iterator<Item = Segment> {
         let (parts, count) = &self.loaded;
-        parts[..*count].iter().copied().flatten()
+        let rest = self.rest.segments(self.file).filter(|segment| segment.kind == LOAD);
+        parts[..*count].iter().copied().flatten().chain(rest)
     }
 
     /// The file offsets of the function that contains `offset`, and the offset up to which that answer holds.

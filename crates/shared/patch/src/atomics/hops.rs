@@ -7,6 +7,7 @@ use super::sites::Site;
 use super::stubs::{has_jump, stub_for_trap};
 use crate::analysis::decode::Instruction;
 use crate::analysis::functions::{CodeAnalysis, Found};
+use crate::rewrite::taken;
 use crate::rewrite::window::JUMP_BYTES;
 use crate::rewrite::window::relocate::{Code, Relocation};
 use crate::syscalls::protect;
@@ -87,9 +88,7 @@ pub unsafe fn replace_traps(at: usize, code: &[u8], sites: &[Site]) -> usize {
             !has_jump(at + first.offset as usize)
         } else {
             // SAFETY: the room lies in the mapping.
-            let present = unsafe { *((at + target(site)) as *const [u8; JUMP_BYTES]) };
-            // The patch of a system call may have taken the padding.
-            present != code[target(site)..][..JUMP_BYTES]
+            !unsafe { taken::may_replace(at + target(site), &code[target(site)..][..JUMP_BYTES]) }
         };
         // SAFETY: the code is writable, and nothing runs the room.
         if !is_used && unsafe { write_hop(at + site.offset as usize, at + target(site)) }.is_some() {
@@ -113,6 +112,8 @@ unsafe fn write_hop(pc: usize, room: usize) -> Option<()> {
         long.write();
         short.write();
     }
+    taken::take(room..room + JUMP_BYTES);
+    taken::add_entry(room);
     Some(())
 }
 
@@ -133,12 +134,16 @@ fn padding_bytes(code: &[u8], offset: usize) -> usize {
     aligned
 }
 
-/// Replaces the trap at `pc` by a jump through the room at `padding`. Does nothing if there is no trap.
+/// Replaces the trap at `pc` by a jump through the room at `padding`. Does nothing if there is no trap, or
+/// if another patch has taken the room.
 ///
 /// # Safety
 /// As for [`super::patch_sites`]. [`padding_near`] must have chosen `padding` for this instruction.
 pub unsafe fn replace_trap(pc: usize, padding: usize) -> Option<()> {
     let (start, end) = (pc.min(padding), (pc + SHORT_JUMP_BYTES).max(padding + JUMP_BYTES));
+    if !taken::is_free(&(padding..padding + JUMP_BYTES)) {
+        return None;
+    }
     // SAFETY: guaranteed by the caller; the code is writable while it is patched.
     unsafe {
         (protect(start, end, true) == 0).then_some(())?;

@@ -11,11 +11,14 @@ use crate::analysis::functions::{CodeAnalysis, Found};
 use crate::nondet::NondetInsn;
 use crate::rewrite::window::tables::IndirectTargets;
 use crate::rewrite::window::{self, JUMP_BYTES, Side};
-use crate::syscalls::branch_targets::{MAX_WINDOWS, entered_by_branch};
+use crate::syscalls::branch_targets::each_branch_into;
 use core::ops::Range;
 
 /// Length of `ud2`.
 pub(super) const TRAP_BYTES: usize = 2;
+
+/// How many sites [`drop_unsafe_windows`] checks in one scan of the code.
+const BATCH_SITES: usize = 1024;
 
 /// An instruction to patch, and its patch window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,13 +187,13 @@ pub fn join(sites: &mut [Site]) {
 pub fn drop_unsafe_windows(code: &[u8], sites: &mut [Site], mut is_none: impl FnMut(usize) -> bool) -> usize {
     let (mut kept, mut first) = (0, 0);
     while first < sites.len() {
-        let mut boundary = (first + MAX_WINDOWS).min(sites.len());
+        let mut boundary = (first + BATCH_SITES).min(sites.len());
         while boundary < sites.len() && sites[boundary].covered && boundary > first + 1 {
             boundary -= 1;
         }
         let limit = sites.get(boundary).map_or(code.len(), |next| next.start());
         let part = &mut sites[first..boundary];
-        let mut found = entered_by_branch(code, part.len(), |index| part[index].span(), &mut is_none);
+        let mut found = entered_by_branch(code, part, &mut is_none);
         for parts in [true, false] {
             let (mut at, mut boundary) = (0, 0);
             let mut doubtful = false;
@@ -205,7 +208,7 @@ pub fn drop_unsafe_windows(code: &[u8], sites: &mut [Site], mut is_none: impl Fn
             if !doubtful {
                 break;
             }
-            found = entered_by_branch(code, part.len(), |index| part[index].span(), &mut is_none);
+            found = entered_by_branch(code, part, &mut is_none);
         }
         for index in first..boundary {
             if !found[index - first] {
@@ -216,6 +219,14 @@ pub fn drop_unsafe_windows(code: &[u8], sites: &mut [Site], mut is_none: impl Fn
         first = boundary;
     }
     kept
+}
+
+/// For each of `sites`, whether a branch may lead into its span.
+fn entered_by_branch(code: &[u8], sites: &[Site], mut is_none: impl FnMut(usize) -> bool) -> [bool; BATCH_SITES] {
+    let mut found = [false; BATCH_SITES];
+    let span = |index: usize| sites[index].span();
+    each_branch_into(code, sites.len(), span, |index, branch, _| found[index] = found[index] || !is_none(branch));
+    found
 }
 
 /// Removes the window of each site in `chain` that a branch leads into (`found`), and of the sites that depend on it.

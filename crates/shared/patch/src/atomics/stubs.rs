@@ -10,8 +10,10 @@ use super::sites::{Site, TRAP_BYTES};
 use super::{PatchCounts, Traps};
 use crate::analysis::decode::Instruction;
 use crate::rewrite::saved_regs::SavedRegisters;
+use crate::rewrite::taken;
 use crate::rewrite::window::JUMP_BYTES;
 use crate::rewrite::window::relocate::Code;
+use crate::storage::Slots;
 use crate::syscalls::{map_near, protect};
 use core::ops::Range;
 use core::sync::atomic::{AtomicUsize, Ordering};
@@ -29,8 +31,6 @@ const ROUTINES_OFFSET: usize = STUB_BYTES - 16;
 const TRAP: [u8; TRAP_BYTES] = [0x0F, 0x0B];
 /// Length of a short jump. Relocation turns it into a 32-bit jump.
 const SHORT_JUMP_BYTES: usize = 2;
-/// The maximum number of mappings with stubs.
-const MAX_MAPPINGS: usize = 512;
 
 /// Describes a stub and the instruction that it runs.
 #[derive(Clone, Copy, Debug)]
@@ -61,9 +61,9 @@ struct PatchedMapping {
     stubs: [AtomicUsize; 2],
 }
 
-static MAPPINGS: [PatchedMapping; MAX_MAPPINGS] =
-    [const { PatchedMapping { code: [const { AtomicUsize::new(0) }; 2], stubs: [const { AtomicUsize::new(0) }; 2] } };
-        MAX_MAPPINGS];
+/// Most often empty. Signal handlers and watched accesses scan it each time.
+// SAFETY: an entry consists of integers.
+static MAPPINGS: Slots<PatchedMapping> = unsafe { Slots::new() };
 
 /// Loads a range; empty if the mapping was forgotten.
 fn range(of: &[AtomicUsize; 2]) -> Range<usize> {
@@ -73,24 +73,24 @@ fn range(of: &[AtomicUsize; 2]) -> Range<usize> {
     }
 }
 
-fn register_mapping(code: &Range<usize>, stubs: &Range<usize>) -> bool {
-    let Some(mapping) = MAPPINGS.iter().find(|mapping| range(&mapping.code).start == 0) else { return false };
-    mapping.stubs[0].store(stubs.start, Ordering::Relaxed);
-    mapping.stubs[1].store(stubs.end, Ordering::Relaxed);
-    mapping.code[1].store(code.end, Ordering::Relaxed);
-    mapping.code[0].store(code.start, Ordering::Release);
-    true
-}
+impl PatchedMapping {
+    /// An entry that describes no mapping; `None` if memory runs out.
+    fn vacant() -> Option<&'static Self> {
+        MAPPINGS.iter().find(|mapping| range(&mapping.code).start == 0).or_else(|| MAPPINGS.add())
+    }
 
-/// The entries that were ever used, most often none. Signal handlers and watched accesses scan them each time.
-fn mappings() -> impl Iterator<Item = &'static PatchedMapping> {
-    MAPPINGS.iter().take_while(|mapping| mapping.stubs[0].load(Ordering::Relaxed) != 0)
+    fn publish(&self, code: &Range<usize>, stubs: &Range<usize>) {
+        self.stubs[0].store(stubs.start, Ordering::Relaxed);
+        self.stubs[1].store(stubs.end, Ordering::Relaxed);
+        self.code[1].store(code.end, Ordering::Relaxed);
+        self.code[0].store(code.start, Ordering::Release);
+    }
 }
 
 /// Forgets the stubs of code that was unmapped.
 pub fn forget(gone: &Range<usize>) {
     let meets = |code: Range<usize>| code.start < gone.end && gone.start < code.end;
-    for mapping in mappings().filter(|mapping| meets(range(&mapping.code))) {
+    for mapping in MAPPINGS.iter().filter(|mapping| meets(range(&mapping.code))) {
         mapping.code[0].store(0, Ordering::Release);
     }
 }
@@ -105,7 +105,8 @@ unsafe fn head(stub: usize) -> &'static StubHeader {
 
 /// The header of the stub that contains `pc`.
 fn stub_containing(pc: usize) -> Option<&'static StubHeader> {
-    let mapping = mappings().find(|mapping| range(&mapping.stubs).contains(&pc) && range(&mapping.code).start != 0)?;
+    let mapping =
+        MAPPINGS.iter().find(|mapping| range(&mapping.stubs).contains(&pc) && range(&mapping.code).start != 0)?;
     debug_assert!(mapping.stubs[0].load(Ordering::Relaxed).is_multiple_of(STUB_BYTES));
     // SAFETY: the address lies in an array of stubs.
     Some(unsafe { head(pc & !(STUB_BYTES - 1)) })
@@ -113,7 +114,7 @@ fn stub_containing(pc: usize) -> Option<&'static StubHeader> {
 
 /// The address and header of the last stub whose instruction begins at or before `pc`.
 fn before(pc: usize) -> Option<(usize, &'static StubHeader)> {
-    let mapping = mappings().find(|mapping| range(&mapping.code).contains(&pc))?;
+    let mapping = MAPPINGS.iter().find(|mapping| range(&mapping.code).contains(&pc))?;
     let stubs = range(&mapping.stubs);
     // SAFETY: the index is less than the number of stubs in the array.
     let at = |index: usize| unsafe { head(stubs.start + index * STUB_BYTES) };
@@ -287,6 +288,8 @@ pub unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: Traps, 
     let end = at + code.len();
     let bytes = (sites.len() * STUB_BYTES).next_multiple_of(PAGE);
     let Some(stubs) = map_near(at, end, bytes) else { return counts };
+    // A trap whose stub cannot be found would kill the program.
+    let Some(mapping) = PatchedMapping::vacant() else { return counts };
     let mut next = stubs;
     // SAFETY: guaranteed by the caller; the code is writable while it is patched, and the stubs were just mapped.
     unsafe {
@@ -304,8 +307,7 @@ pub unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: Traps, 
                 let mut made = 0;
                 for trap in chain.iter().filter(|site| site.length > 0).map(|site| site.as_trap()) {
                     let stub = next + made * STUB_BYTES;
-                    let is_patched =
-                        is_as_in_file(&trap, at, code) && write(&trap, None, at, code, stub, hooks).is_some();
+                    let is_patched = write_chain(&[trap], at, code, stub, hooks).is_some();
                     counts.breakpoints += usize::from(!is_patched && is_breakpoint(at + trap.offset as usize));
                     made += usize::from(is_patched);
                 }
@@ -317,20 +319,8 @@ pub unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: Traps, 
         protect(at, end, false);
         protect(stubs, stubs + bytes, false);
     }
-    register_mapping(&(at..end), &(stubs..next));
+    mapping.publish(&(at..end), &(stubs..next));
     counts
-}
-
-/// Whether the site's bytes in memory still equal those in the file.
-///
-/// # Safety
-/// As for [`patch_sites`].
-unsafe fn is_as_in_file(site: &Site, at: usize, code: &[u8]) -> bool {
-    let offset = site.offset as usize;
-    let own = offset - usize::from(site.window[0])..site.end();
-    // SAFETY: the code is mapped, and no other thread changes it.
-    let now = unsafe { core::slice::from_raw_parts((at + own.start) as *const u8, own.len()) };
-    now == &code[own]
 }
 
 /// # Safety
@@ -341,20 +331,23 @@ unsafe fn is_breakpoint(address: usize) -> bool {
     unsafe { *(address as *const u8) == BREAKPOINT }
 }
 
-/// Writes the stubs of a chain of sites, and the jump to the first. On failure returns `None` and leaves the code
-/// unchanged.
+/// Writes the stubs of a chain of sites, and the jump or trap that leads to the first. On failure returns `None` and
+/// leaves the code unchanged.
 ///
 /// # Safety
 /// As for [`write()`].
 unsafe fn write_chain(chain: &[Site], start: usize, code: &[u8], stubs: usize, hooks: Hooks) -> Option<()> {
+    let window = chain[0].start()..chain[chain.len() - 1].end();
+    // SAFETY: guaranteed by the caller.
+    if !unsafe { taken::may_replace(start + window.start, &code[window.clone()]) } {
+        return None;
+    }
     for (index, site) in chain.iter().enumerate().rev() {
         let next = chain.get(index + 1).map(|next| next.offset as usize);
         // SAFETY: guaranteed by the caller; the first site's jump is written last.
-        unsafe {
-            is_as_in_file(site, start, code).then_some(())?;
-            write(site, next, start, code, stubs + index * STUB_BYTES, hooks)?;
-        }
+        unsafe { write(site, next, start, code, stubs + index * STUB_BYTES, hooks)? };
     }
+    taken::take_relocated(start + window.start, &code[window]);
     Some(())
 }
 

@@ -1,8 +1,7 @@
 //! Runs patched code, and checks that each instruction executes between its two calls with registers and flags intact.
 
 use super::{
-    PatchCounts, Site, Traps, at, copy_of, find, instruction_pc, is_ordered, join, operand, original, patch_sites,
-    stub_for_trap,
+    PatchCounts, Site, Traps, at, copy_of, find, instruction_pc, is_ordered, join, operand, original, stub_for_trap,
 };
 use crate::analysis::functions::CodeAnalysis;
 use crate::rewrite::saved_regs::SavedRegisters;
@@ -19,6 +18,14 @@ unsafe extern "C" fn enter(saved: *mut SavedRegisters) {
 
 unsafe extern "C" fn leave(_: *mut SavedRegisters) {
     CALLS.lock().unwrap().push([0; 2]);
+}
+
+/// [`super::patch_sites`], whose calls must not overlap although tests run in parallel.
+unsafe fn patch_sites(at: usize, code: &[u8], sites: &[Site], traps: Traps, hooks: super::Hooks) -> PatchCounts {
+    static ONE: Mutex<()> = Mutex::new(());
+    let _one = ONE.lock().unwrap();
+    // SAFETY: guaranteed by the caller.
+    unsafe { super::patch_sites(at, code, sites, traps, hooks) }
 }
 
 /// Copies `code` to a new page and patches it. Returns the page and the counts.

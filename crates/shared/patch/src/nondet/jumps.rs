@@ -14,19 +14,24 @@
 //! The routine saves all registers, lets the handler change those that the instruction writes, and restores them.
 //!
 //! No branch may target the window, except for its first byte. Direct branches are found as in [`syscalls`]. A
-//! function with indirect jumps keeps its traps, because their targets are unknown.
+//! function with indirect jumps keeps its traps, because their targets are unknown. So does an instruction whose
+//! neighbours another patch has [`taken`].
 
 pub mod lazy_binding;
+mod old_choice;
 mod pc_map;
 mod windows;
 
-use super::patched_sites::{ALL, READ_EXEC, TRAP, protect};
-use super::{Kind, NondetInsn, PatchedSites};
+use super::patched_sites::{ALL, READ_EXEC, protect};
+use super::{Kind, NondetInsn, PatchedSites, ScanCache};
 use crate::analysis::decode::Instruction;
-use crate::analysis::functions::{CodeAnalysis, File};
+use crate::analysis::functions::File;
+use crate::old_rules;
 use crate::rewrite::saved_regs::{self, Handler, SavedRegisters};
+use crate::rewrite::taken;
+use crate::rewrite::window::JUMP_BYTES;
 use crate::rewrite::window::relocate::Code;
-use crate::rewrite::window::{JUMP_BYTES, Side};
+use crate::storage::List;
 use crate::syscalls;
 use core::arch::global_asm;
 use core::ops::Range;
@@ -34,15 +39,13 @@ use core::sync::atomic::{AtomicPtr, Ordering};
 use pc_map::{INSTRUCTIONS, Lengths};
 pub use pc_map::{copy_of, forget, original};
 use relive_sys::linux::constants::PAGE;
-use windows::{Window, Windows};
+use windows::Site;
 
 const STUB_BYTES: usize = 128;
 /// Offset of the code in a stub. The decoded instruction precedes it.
 const CODE_OFFSET: usize = 32;
 /// Offset of the routine's address, for stubs that are too far away for a direct call.
 const ROUTINE_OFFSET: usize = STUB_BYTES - 8;
-/// Larger mappings keep their traps, and are not scanned for branches.
-const MAX_CODE_BYTES: usize = 16 << 20;
 const _: () = assert!(size_of::<NondetInsn>() <= CODE_OFFSET);
 
 impl SavedRegisters {
@@ -72,6 +75,9 @@ unsafe extern "C" {
 /// Replaces the traps in `range` by jumps to `handler` where possible, and returns how many it replaced. `range` maps
 /// `file` from `offset` on.
 ///
+/// # Panics
+/// If the stubs do not fit the memory that was mapped for them, which would be a bug.
+///
 /// # Safety
 /// As for [`super::patch`], which must have written the traps.
 pub unsafe fn upgrade_traps(
@@ -79,18 +85,31 @@ pub unsafe fn upgrade_traps(
     range: &Range<usize>,
     file: &File,
     offset: usize,
+    cache: &ScanCache<'_>,
     handler: Handler,
 ) -> usize {
     let range = &file.clip_to_file(range, offset);
     // `cpuid` and `xgetbv` run once and not in loops, so they alone do not justify the work.
     let is_often = |(_, insn): (usize, NondetInsn)| !matches!(insn.kind, Kind::Processor | Kind::State);
-    if range.len() > MAX_CODE_BYTES || !patched.recorded_in(range).any(is_often) {
+    if old_rules::forbid(range.len(), old_choice::MAX_CODE_BYTES) || !patched.recorded_in(range).any(is_often) {
         return 0;
     }
-    let mut known = CodeAnalysis::of(file);
-    let Some(code) = known.bytes().get(offset..offset + range.len()) else { return 0 };
-    let windows = windows(patched, range, offset, &mut known, code);
-    let count = windows.as_slice().len();
+    let Some(code) = file.bytes().get(offset..offset + range.len()) else { return 0 };
+    let Some(mut sites) = sites_in(patched, range) else { return 0 };
+    if windows::choose(&mut sites, file, code, offset, cache).is_none() {
+        return 0;
+    }
+    let is_free = |site: &Site, window: &Range<usize>| {
+        let own = range.start + site.at..range.start + site.at + site.insn.length;
+        // SAFETY: the window lies in the mapping.
+        unsafe { taken::may_widen(range.start + window.start, &code[window.clone()], &own) }
+    };
+    if old_rules::apply() {
+        old_choice::narrow(&mut sites, is_free);
+    }
+    let window_of = |site: &Site| site.usable().find(|window| is_free(site, window));
+    // An upper bound, because each jump may take bytes that the next one needs.
+    let count = sites.iter().filter_map(window_of).count();
     if count == 0 {
         return 0;
     }
@@ -101,8 +120,10 @@ pub unsafe fn upgrade_traps(
     // SAFETY: guaranteed by the caller; the code is writable while it is patched, and the stubs were just mapped.
     unsafe {
         if protect(range, ALL) {
-            for window in windows.as_slice().iter().flatten() {
-                made += usize::from(patch_window(window, range.start, code, stubs + made * STUB_BYTES).is_some());
+            for site in sites.iter() {
+                let Some(window) = window_of(site) else { continue };
+                assert!(made < count);
+                made += usize::from(patch_window(site, window, range.start, code, stubs + made * STUB_BYTES).is_some());
             }
             protect(range, READ_EXEC);
         }
@@ -111,37 +132,14 @@ pub unsafe fn upgrade_traps(
     made
 }
 
-/// Chooses the patch windows.
-fn windows(
-    patched: &PatchedSites,
-    range: &Range<usize>,
-    offset: usize,
-    known: &mut CodeAnalysis<'_>,
-    code: &[u8],
-) -> Windows {
-    let mut of = |side| {
-        let mut windows = Windows::of(patched, range, offset, known, side);
-        windows.retain(|_, window| is_as_in_file(window, range, code));
-        windows.drop_entered(code);
-        windows
-    };
-    let mut windows = of(Side::After);
-    if windows.as_slice().len() < patched.recorded_in(range).count() {
-        of(Side::Before).as_slice().iter().flatten().for_each(|&window| windows.insert(window));
+/// The traps in `range`, in ascending order and without windows yet. `None` if memory runs out.
+fn sites_in(patched: &PatchedSites, range: &Range<usize>) -> Option<List<Site>> {
+    let mut sites = List::new();
+    for (address, insn) in patched.recorded_in(range) {
+        sites.push(Site { at: address - range.start, insn, windows: [None; 2] })?;
     }
-    windows
-}
-
-/// Whether the window's bytes equal those in the file, except for the instruction's own `ud2`.
-fn is_as_in_file(window: &Window, range: &Range<usize>, code: &[u8]) -> bool {
-    // SAFETY: the code is mapped, and no other thread changes it.
-    let now = unsafe { core::slice::from_raw_parts((range.start + window.start) as *const u8, window.len()) };
-    let at = window.insn_offset - window.start;
-    let same = |(index, byte): (usize, &u8)| {
-        let wanted = index.checked_sub(at).and_then(|index| TRAP.get(index)).unwrap_or(&code[window.start + index]);
-        byte == wanted
-    };
-    now.iter().enumerate().all(same)
+    sites.sort_unstable_by_key(|site| site.at);
+    Some(sites)
 }
 
 /// A stub under construction, with the length of each original instruction and of its copy.
@@ -179,11 +177,11 @@ impl StubBuilder<'_> {
 ///
 /// # Safety
 /// The caller must be allowed to write the stub, and the window in the code at `start`.
-unsafe fn patch_window(window: &Window, start: usize, code: &[u8], stub: usize) -> Option<()> {
-    let instruction_end = window.insn_offset + window.insn.length;
+unsafe fn patch_window(site: &Site, window: Range<usize>, start: usize, code: &[u8], stub: usize) -> Option<()> {
+    let instruction_end = site.at + site.insn.length;
     let written = Code::at(stub + CODE_OFFSET, ROUTINE_OFFSET - CODE_OFFSET);
     let mut builder = StubBuilder { written, code, own: [0; INSTRUCTIONS], copies: [0; INSTRUCTIONS], count: 0 };
-    builder.relocate(window.start..window.insn_offset, start)?;
+    builder.relocate(window.start..site.at, start)?;
     let before = builder.written.address();
     // lea rsp, [rsp - 128]; call …; lea rsp, [rsp + 128]
     builder.written.put(&[0x48, 0x8D, 0x64, 0x24, 0x80])?;
@@ -197,7 +195,7 @@ unsafe fn patch_window(window: &Window, start: usize, code: &[u8], stub: usize) 
         builder.written.displacement_to(stub + ROUTINE_OFFSET)?;
     }
     builder.written.put(&[0x48, 0x8D, 0xA4, 0x24, 0x80, 0, 0, 0])?;
-    builder.add(window.insn.length, before)?;
+    builder.add(site.insn.length, before)?;
     builder.relocate(instruction_end..window.end, start)?;
     builder.written.jump(start + window.end)?;
     let mut jump = Code::at(start + window.start, JUMP_BYTES);
@@ -207,10 +205,11 @@ unsafe fn patch_window(window: &Window, start: usize, code: &[u8], stub: usize) 
     }
     // SAFETY: guaranteed by the caller.
     unsafe {
-        (stub as *mut NondetInsn).write(window.insn);
+        (stub as *mut NondetInsn).write(site.insn);
         ((stub + ROUTINE_OFFSET) as *mut usize).write(routine);
         builder.written.write();
         jump.write();
     }
+    taken::take_relocated(start + window.start, &code[window]);
     Some(())
 }

@@ -7,6 +7,7 @@
 use super::searched::{EntryBuilder, ScanCache};
 use super::{Kind, NondetInsn, Tally, find};
 use crate::analysis::functions::{CodeAnalysis, File};
+use crate::rewrite::taken;
 use core::cell::{OnceCell, UnsafeCell};
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -18,7 +19,7 @@ use relive_sys::linux::syscall::number::{MMAP, MPROTECT};
 use relive_sys::linux::syscall::{self, syscall6};
 
 /// `ud2`.
-pub(super) const TRAP: [u8; 2] = [0x0F, 0x0B];
+const TRAP: [u8; 2] = [0x0F, 0x0B];
 pub(super) const READ_EXEC: usize = 5;
 pub(super) const ALL: usize = 7;
 /// More sites than all libraries of a large program have.
@@ -53,6 +54,8 @@ pub struct PatchedSites {
     leaf_count: AtomicU32,
     /// Set for a trace that was recorded before `lsl` was patched.
     leaves_lsl_alone: AtomicBool,
+    /// Set once an instruction was left unpatched because the list was full.
+    has_overflowed: AtomicBool,
     leaves: UnsafeCell<[Leaf; LEAVES_MAX]>,
     list: [PatchedSite; MAX_SITES],
 }
@@ -128,6 +131,25 @@ impl PatchedSites {
         self.unsure_tsc.load(Ordering::Relaxed)
     }
 
+    /// Whether an instruction was left unpatched because the table was full.
+    pub fn has_overflowed(&self) -> bool {
+        self.has_overflowed.load(Ordering::Relaxed)
+    }
+
+    /// Adds the traps in `range` to the record of [`taken`] bytes. [`patch`] leaves that to the runtime, because the
+    /// starter has no such record. A trap is always the first patch of its bytes.
+    pub fn mark_taken(&self, range: &Range<usize>) {
+        for site in self.used() {
+            let address = site.address.load(Ordering::Acquire) & !UNRECORDED;
+            if address != 0
+                && range.contains(&address)
+                && let Some(insn) = NondetInsn::at(&site.bytes.load(Ordering::Relaxed).to_le_bytes())
+            {
+                taken::take(address..address + insn.length);
+            }
+        }
+    }
+
     fn used(&self) -> &[PatchedSite] {
         &self.list[..self.used.load(Ordering::Acquire) as usize]
     }
@@ -151,15 +173,14 @@ impl PatchedSites {
         }
     }
 
-    /// Adds a site; returns `false` if the table is full. Calls must not overlap.
-    fn keep(&self, address: usize, bytes: [u8; SAVED_BYTES]) -> bool {
+    /// Adds a site, unless the table is full. Calls must not overlap.
+    fn keep(&self, address: usize, bytes: [u8; SAVED_BYTES]) {
         let used = self.used().len();
         let free = self.used().iter().position(|site| site.address.load(Ordering::Relaxed) == 0).unwrap_or(used);
-        let Some(site) = self.list.get(free) else { return false };
+        let Some(site) = self.list.get(free) else { return self.has_overflowed.store(true, Ordering::Relaxed) };
         site.bytes.store(u64::from_le_bytes(bytes), Ordering::Relaxed);
         site.address.store(address, Ordering::Release);
         self.used.fetch_max(free as u32 + 1, Ordering::AcqRel);
-        true
     }
 }
 

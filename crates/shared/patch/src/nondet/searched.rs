@@ -5,6 +5,7 @@
 
 use super::patched_sites::SAVED_BYTES;
 use super::{NondetInsn, Tally};
+use crate::storage::List;
 use core::fmt;
 use core::sync::atomic::{AtomicU32, Ordering};
 
@@ -12,8 +13,6 @@ use core::sync::atomic::{AtomicU32, Ordering};
 const HEAD: usize = 3;
 /// Words for each site: its offset and its original bytes.
 const WORDS: usize = 3;
-/// A scan with more sites than this is not cached.
-const FOUND_MAX: usize = 200;
 
 /// The callbacks through which the patcher reaches the scan cache.
 #[derive(Clone, Copy)]
@@ -37,32 +36,39 @@ impl ScanCache<'_> {
 
 /// A cache entry under construction.
 pub(super) struct EntryBuilder {
-    words: [u32; HEAD + WORDS * FOUND_MAX],
-    used: usize,
+    /// `None` once a site did not fit.
+    words: Option<List<u32>>,
 }
 
 impl EntryBuilder {
     pub(super) fn new() -> Self {
-        Self { words: [0; HEAD + WORDS * FOUND_MAX], used: HEAD }
+        let mut builder = Self { words: Some(List::new()) };
+        builder.append([0; HEAD]);
+        builder
+    }
+
+    fn append<const COUNT: usize>(&mut self, more: [u32; COUNT]) {
+        if let Some(words) = &mut self.words
+            && more.into_iter().try_for_each(|word| words.push(word)).is_none()
+        {
+            self.words = None;
+        }
     }
 
     /// Adds the site at offset `at` of the code.
     pub(super) fn add(&mut self, at: usize, bytes: [u8; SAVED_BYTES]) {
-        let low = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
-        let high = u32::from_le_bytes([bytes[4], bytes[5], bytes[6], bytes[7]]);
-        let slot = self.words.get_mut(self.used..self.used + WORDS);
-        match (slot, u32::try_from(at)) {
-            (Some(slot), Ok(at)) => slot.copy_from_slice(&[at, low, high]),
-            // Overflow: `words` will return `None`.
-            _ => self.used = self.words.len(),
+        let bytes = u64::from_le_bytes(bytes);
+        match u32::try_from(at) {
+            Ok(at) => self.append([at, bytes as u32, (bytes >> 32) as u32]),
+            Err(_) => self.words = None,
         }
-        self.used += WORDS;
     }
 
-    /// The finished entry; `None` if there are too many sites.
+    /// The finished entry; `None` if a site did not fit.
     pub(super) fn words(&mut self, tally: &Tally) -> Option<&[u32]> {
-        self.words[..HEAD].copy_from_slice(&[tally.found, tally.unsure, tally.unsure_tsc]);
-        self.words.get(..self.used)
+        let words = self.words.as_mut()?;
+        words[..HEAD].copy_from_slice(&[tally.found, tally.unsure, tally.unsure_tsc]);
+        Some(words)
     }
 }
 
@@ -138,6 +144,12 @@ mod tests {
         for length in 0..words.len() {
             assert_eq!(recall(&words[..length], &CODE, nothing), None);
         }
-        assert_eq!(kept(&[1; 1000]).map(|words| words.len()), None, "too many");
+        assert!(kept(&[1 << 32]).is_none(), "the offset does not fit a word");
+    }
+
+    #[test]
+    fn an_entry_takes_any_number_of_sites() {
+        let words = kept(&vec![1; 5000]).expect("all fit");
+        assert_eq!(recall(&words, &CODE, &mut |_, _| ()).map(|tally| tally.found), Some(5000));
     }
 }

@@ -4,26 +4,25 @@
 
 use crate::analysis::byte_scan::each_target;
 
-/// The maximum number of windows in one query.
-pub(crate) const MAX_WINDOWS: usize = 1024;
 const WORDS: usize = 512;
 
-/// For each of `count` windows in `code`, whether a branch may target it after its first byte. `span` returns the start
-/// and end offset of each, in ascending order.
+/// Calls `visit` for each branch that may target one of `count` windows in `code` after its first byte, with the
+/// window's index, the offset of the branch's opcode and its target. `span` returns the start and end offset of each
+/// window, in ascending order.
 ///
-/// Any bytes that look like a branch count as one, unless `is_none` says that no instruction begins at their offset.
-/// That check matters: every third window has a byte nearby that looks like a short jump into it.
-pub(crate) fn entered_by_branch(
+/// Any bytes that look like a branch count as one, so `visit` should ask whether an instruction begins there. That check
+/// matters: every third window has a byte nearby that looks like a short jump into it.
+pub(crate) fn each_branch_into(
     code: &[u8],
     count: usize,
     span: impl Fn(usize) -> [usize; 2],
-    is_none: impl FnMut(usize) -> bool,
-) -> [bool; MAX_WINDOWS] {
+    visit: impl FnMut(usize, usize, usize),
+) {
     const SHORT: usize = 130;
-    let mut search = Search { found: [false; MAX_WINDOWS], coarse: [0; WORDS], count, span, is_none };
     if count == 0 {
-        return search.found;
+        return;
     }
+    let mut search = Search { coarse: [0; WORDS], count, span, visit };
     search.prepare();
     each_target(code, |at, target| search.at(at, target));
     // Short jumps can only come from nearby.
@@ -34,16 +33,14 @@ pub(crate) fn entered_by_branch(
             search.at(at, (at + 2).wrapping_add_signed(code[at + 1] as i8 as isize));
         }
     }
-    search.found
 }
 
-struct Search<Span, None> {
-    found: [bool; MAX_WINDOWS],
+struct Search<Span, Visit> {
     /// One bit for each sixteen bytes of a window, indexed by the low bits of the offset. It filters out most targets.
     coarse: [u64; WORDS],
     count: usize,
     span: Span,
-    is_none: None,
+    visit: Visit,
 }
 
 fn bit(at: usize) -> (usize, u64) {
@@ -51,7 +48,7 @@ fn bit(at: usize) -> (usize, u64) {
     (block / 64 % WORDS, 1 << (block % 64))
 }
 
-impl<Span: Fn(usize) -> [usize; 2], None: FnMut(usize) -> bool> Search<Span, None> {
+impl<Span: Fn(usize) -> [usize; 2], Visit: FnMut(usize, usize, usize)> Search<Span, Visit> {
     fn prepare(&mut self) {
         for index in 0..self.count {
             let [start, end] = (self.span)(index);
@@ -75,10 +72,8 @@ impl<Span: Fn(usize) -> [usize; 2], None: FnMut(usize) -> bool> Search<Span, Non
         }
         if let Some(before) = low.checked_sub(1)
             && target < (self.span)(before)[1]
-            && !self.found[before]
-            && !(self.is_none)(jump)
         {
-            self.found[before] = true;
+            (self.visit)(before, jump, target);
         }
     }
 }

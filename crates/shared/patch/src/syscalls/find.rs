@@ -2,16 +2,19 @@
 //!
 //! The result depends only on the code's bytes, so the scan cache shares it between the processes of a session.
 
-use super::branch_targets::{MAX_WINDOWS, entered_by_branch};
+use super::branch_targets::each_branch_into;
 use super::{AFTER, BEFORE, CALL, CANCELLABLE, JUMP_BYTES, RET, RETURNS, cancellable};
 use crate::analysis::byte_scan::each_pair;
 use crate::analysis::functions::Found;
+use crate::old_rules;
+use crate::storage::List;
+use core::cell::Cell;
 
 /// The first two bytes of the padding after a `ret`: no-ops of various lengths, or `int3`.
 const PADDING: [[u8; 2]; 7] =
     [[0x0F, 0x1F], [0x66, 0x0F], [0x66, 0x2E], [0x66, 0x66], [0x66, 0x90], [0x90, 0x90], [0xCC, 0xCC]];
-/// The maximum number of sites in one mapping; libc has five hundred.
-const SITES: usize = MAX_WINDOWS;
+/// The maximum number of sites in one mapping under the old rules.
+const OLD_MAX_SITES: usize = 1024;
 
 /// A `syscall` instruction that can be patched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,20 +23,15 @@ pub struct Site {
     pub(super) at: usize,
     /// An index into [`AFTER`]; or [`RETURNS`]; or [`CANCELLABLE`] plus an index into [`BEFORE`].
     pub(super) form: usize,
+    /// Set during the scan if a branch may lead into the patch.
+    is_entered: bool,
 }
 
-/// The number of low bits that hold the form in an encoded site.
-const FORM_BITS: u32 = 4;
-const _: () = assert!(CANCELLABLE + BEFORE.len() <= 1 << FORM_BITS);
-
 impl Site {
-    /// Encodes the site in one word for the scan cache; `None` if its offset is too large.
-    pub fn encode(&self) -> Option<u32> {
-        let at = u32::try_from(self.at).ok().filter(|at| at.leading_zeros() >= FORM_BITS)?;
-        Some(at << FORM_BITS | self.form as u32)
+    /// Encodes the site for the scan cache; `None` if its offset is too large.
+    pub fn encode(&self) -> Option<[u32; 2]> {
+        Some([u32::try_from(self.at).ok()?, self.form as u32])
     }
-
-    const NONE: Self = Self { at: 0, form: 0 };
 
     /// Offset of the jump.
     pub(super) fn start(&self) -> usize {
@@ -61,69 +59,62 @@ pub enum Query {
 /// The sites of some code, in ascending order.
 #[derive(Debug)]
 pub struct Sites {
-    list: [Site; SITES],
-    count: usize,
+    list: List<Site>,
 }
 
 impl Sites {
     /// Scans `code`. The callback says whether an offset holds a real instruction; it is asked about each candidate
     /// `syscall`, and about each apparent branch into a site.
     pub fn find(code: &[u8], mut known: impl FnMut(Query, usize) -> Found) -> Self {
-        let mut sites = Self { list: [Site::NONE; SITES], count: 0 };
+        let mut list = List::new();
         each_pair(code, CALL[0], [CALL[1]; 4], |at| {
-            if sites.count < SITES
+            if !old_rules::forbid(list.len() + 1, OLD_MAX_SITES)
                 && let Some(form) = form_of(code, at)
                 && known(Query::Call, at) == Found::At(at)
             {
-                sites.list[sites.count] = Site { at, form };
-                sites.count += 1;
+                // Without memory the site keeps its trap.
+                let _ = list.push(Site { at, form, is_entered: false });
             }
         });
-        if !sites.as_slice().iter().any(|site| site.form == CANCELLABLE) {
+        if !list.iter().any(|site| site.form == CANCELLABLE) {
             // Outside glibc, a call whose number comes from the stack may be one that needs the trap, such as `clone`.
-            sites.retain(|_, site| site.form < CANCELLABLE);
+            list.retain(|site| site.form < CANCELLABLE);
         }
+        let mut sites = Self { list };
         sites.drop_entered(code, |at| known(Query::Jump, at) == Found::Nothing);
         sites
     }
 
     /// Decodes cached sites, as written by [`Site::encode`]. `None` if any of them does not match `code`.
-    pub fn decode(code: &[u8], encoded: impl Iterator<Item = u32>) -> Option<Self> {
-        let mut sites = Self { list: [Site::NONE; SITES], count: 0 };
-        for word in encoded {
-            let site = Site { at: (word >> FORM_BITS) as usize, form: word as usize & ((1 << FORM_BITS) - 1) };
+    pub fn decode(code: &[u8], encoded: impl Iterator<Item = [u32; 2]>) -> Option<Self> {
+        let mut list = List::new();
+        for [at, form] in encoded {
+            let site = Site { at: at as usize, form: form as usize, is_entered: false };
             if !code.get(site.at..)?.starts_with(&CALL) || form_of(code, site.at)? != site.form {
                 return None;
             }
-            *sites.list.get_mut(sites.count)? = site;
-            sites.count += 1;
+            list.push(site)?;
         }
-        Some(sites)
+        Some(Self { list })
     }
 
     /// The sites.
     pub fn as_slice(&self) -> &[Site] {
-        &self.list[..self.count]
+        &self.list
     }
 
     /// Removes every site that a branch may lead into.
-    fn drop_entered(&mut self, code: &[u8], is_none: impl FnMut(usize) -> bool) {
-        let sites = self.as_slice();
-        let entered =
-            entered_by_branch(code, sites.len(), |index| [sites[index].start(), sites[index].back()], is_none);
-        // The stub is known code without such a jump, and cancellation depends on its patch.
-        self.retain(|index, site| !entered[index] || site.form == CANCELLABLE);
-    }
-
-    fn retain(&mut self, keep: impl Fn(usize, Site) -> bool) {
-        let mut kept = 0;
-        for index in 0..self.count {
-            if keep(index, self.list[index]) {
-                self.list[kept] = self.list[index];
-                kept += 1;
+    fn drop_entered(&mut self, code: &[u8], mut is_none: impl FnMut(usize) -> bool) {
+        let sites = Cell::from_mut(&mut *self.list).as_slice_of_cells();
+        let span = |index: usize| [sites[index].get().start(), sites[index].get().back()];
+        each_branch_into(code, sites.len(), span, |index, branch, _| {
+            let site = sites[index].get();
+            // The stub is known code without such a jump, and cancellation depends on its patch.
+            if site.form != CANCELLABLE && !site.is_entered && !is_none(branch) {
+                sites[index].set(Site { is_entered: true, ..site });
             }
-        }
-        self.count = kept;
+        });
+        self.list.retain(|site| !site.is_entered);
     }
 }
 
@@ -211,18 +202,23 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn a_mapping_may_have_any_number_of_sites() {
+        assert_eq!(found(&[0x0F, 0x05, 0x48, 0x3D, 0x00, 0xF0, 0xFF, 0xFF].repeat(3000)).len(), 3000);
+    }
+
+    #[test]
     fn cached_sites_must_match_the_code() {
         let code =
             [0x90, 0x0F, 0x05, 0xC3, 0x0F, 0x1F, 0x40, 0x00, 0x0F, 0x05, 0x48, 0x3D, 0x00, 0xF0, 0xFF, 0xFF, 0xC3];
         let found = Sites::find(&code, unsure);
-        let encoded: Vec<u32> = found.as_slice().iter().map(|site| site.encode().unwrap()).collect();
-        let known = |code: &[u8], encoded: &[u32]| {
+        let encoded: Vec<[u32; 2]> = found.as_slice().iter().map(|site| site.encode().unwrap()).collect();
+        let known = |code: &[u8], encoded: &[[u32; 2]]| {
             Sites::decode(code, encoded.iter().copied()).map(|sites| sites.as_slice().to_vec())
         };
         assert_eq!(encoded.len(), 2);
         assert_eq!(known(&code, &encoded), Some(found.as_slice().to_vec()));
         assert_eq!(known(&code[1..], &encoded), None, "other code");
-        assert_eq!(known(&code, &[encoded[0] + 1]), None, "another form");
-        assert_eq!(known(&code, &[u32::MAX]), None, "past the end");
+        assert_eq!(known(&code, &[[encoded[0][0], encoded[0][1] + 1]]), None, "another form");
+        assert_eq!(known(&code, &[[u32::MAX, 0]]), None, "past the end");
     }
 }

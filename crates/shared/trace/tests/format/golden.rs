@@ -81,6 +81,11 @@ fn a_recording_of_version_19_reads_as_ever() {
 }
 
 #[test]
+fn a_recording_of_version_20_reads_as_ever() {
+    check_environment("v20", 20);
+}
+
+#[test]
 fn a_recording_of_version_17_at_the_syscall_level_reads_as_ever() {
     check_environment("syscall17", 17);
 }

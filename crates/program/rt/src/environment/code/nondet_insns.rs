@@ -14,15 +14,17 @@ use crate::gate::steering::steering;
 use crate::scheduler;
 use crate::scheduler::inputs;
 use crate::state::control::{self, Mode};
+use crate::state::log;
 use crate::stream::writer;
 use core::ops::Range;
-use core::sync::atomic::{AtomicPtr, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicPtr, Ordering};
 use relive_patch::analysis::functions::{CodeAnalysis, File};
 use relive_patch::atomics::stub_for_trap;
 use relive_patch::handover::Handover;
 use relive_patch::nondet::jumps::{self, lazy_binding};
 use relive_patch::nondet::{self, Kind, NondetInsn, NondetResult, PatchedSites, ScanCache, tsc_trap};
 use relive_patch::rewrite::saved_regs::{RegisterAccess, SavedRegisters};
+use relive_patch::rewrite::taken;
 use relive_sys::abi::cpuid::Leaf;
 use relive_sys::image::address_map::CONTROL;
 use relive_sys::interpose::runtime_stack;
@@ -91,6 +93,7 @@ pub(crate) fn start(handover: Option<&Handover>) {
             unsafe {
                 if !patched {
                     nondet::patch(places, &range, &file, offset, &SCAN_CACHE);
+                    places.mark_taken(&range);
                 }
                 make_jumps(places, &range, &file, offset);
             }
@@ -100,6 +103,22 @@ pub(crate) fn start(handover: Option<&Handover>) {
     });
     if is_writable || places.unsure_tsc() > 0 {
         jit::start_tsc_trap();
+    }
+    handle_overflow(places);
+}
+
+/// Falls back on the processor's trap for `rdtsc` if the table of patched instructions is full.
+fn handle_overflow(places: &PatchedSites) {
+    static IS_REPORTED: AtomicBool = AtomicBool::new(false);
+    if !places.has_overflowed() || control::quirks().has_old_patch_rules {
+        return;
+    }
+    jit::start_tsc_trap();
+    if control::process_mode() == Mode::Record && !IS_REPORTED.swap(true, Ordering::Relaxed) {
+        log::line(format_args!(
+            "the program has too many instructions like rdtsc and rdrand to patch them all, and of the rest only rdtsc is \
+             recorded; if the replay diverges, record with --level syscall"
+        ));
     }
 }
 
@@ -116,7 +135,7 @@ unsafe fn make_jumps(places: &PatchedSites, range: &Range<usize>, file: &File, o
             atomics::patch(range, file, offset);
         }
         if !control::has_flag(flag::DEBUGGER) {
-            jumps::upgrade_traps(places, range, file, offset, on_jump);
+            jumps::upgrade_traps(places, range, file, offset, &SCAN_CACHE, on_jump);
         }
         if !are_atomics_first {
             atomics::patch(range, file, offset);
@@ -141,6 +160,8 @@ pub(crate) unsafe fn mapped(range: &Range<usize>, fd: u32, offset: usize) {
         if nondet::patch(places, range, &file, offset, &SCAN_CACHE).unsure_tsc > 0 {
             jit::start_tsc_trap();
         }
+        places.mark_taken(range);
+        handle_overflow(places);
         super::syscall_sites::patch_syscalls(range, Some(fd), offset, known);
         make_jumps(places, range, &file, offset);
     }
@@ -148,6 +169,7 @@ pub(crate) unsafe fn mapped(range: &Range<usize>, fd: u32, offset: usize) {
 
 /// Forgets the patches in `range`, which was unmapped or replaced.
 pub(crate) fn unmapped(range: &Range<usize>) {
+    taken::forget(range);
     if let Some(places) = places() {
         places.forget(range);
         jumps::forget(range);

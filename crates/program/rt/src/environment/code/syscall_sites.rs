@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use core::sync::atomic::Ordering;
 use relive_patch::analysis::functions::Found;
+use relive_patch::old_rules;
 use relive_patch::syscalls::{self, Handlers, Query, Site, Sites};
 use relive_sys::image::address_map::STARTER;
 use relive_sys::linux::syscall;
@@ -28,7 +29,7 @@ pub(crate) unsafe fn patch_syscalls(
     if (STARTER..syscall::RUNTIME_AREA.start).contains(&range.start) {
         return;
     }
-    let key = fd.and_then(syscall::file_stat).map(|stat| stat.range_key(range.len(), offset));
+    let key = fd.and_then(syscall::file_stat).map(|stat| old_rules::cache_key(stat.range_key(range.len(), offset)));
     let handlers = Handlers { cancellable: cancellation::on_site, ordinary: crate::environment::dispatch::on_site };
     // SAFETY: guaranteed by the caller.
     unsafe {
@@ -47,12 +48,12 @@ pub(crate) unsafe fn patch_syscalls(
 
 fn load_cached(key: u64, code: &[u8]) -> Option<Sites> {
     let words = control::control_block().syscall_scans.get(key)?;
-    Sites::decode(code, words.iter().map(|word| word.load(Ordering::Relaxed)))
+    Sites::decode(code, words.as_chunks().0.iter().map(|site| site.each_ref().map(|word| word.load(Ordering::Relaxed))))
 }
 
 fn store_cached(key: u64, found: &Sites) {
-    let packed: Option<Vec<u32>> = found.as_slice().iter().map(Site::encode).collect();
+    let packed: Option<Vec<[u32; 2]>> = found.as_slice().iter().map(Site::encode).collect();
     if let Some(packed) = packed {
-        control::control_block().syscall_scans.insert(key, packed.into_iter());
+        control::control_block().syscall_scans.insert(key, packed.into_flattened().into_iter());
     }
 }

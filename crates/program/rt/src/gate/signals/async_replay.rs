@@ -308,7 +308,7 @@ impl Table {
         if window == 0 || self.breakpoints.iter().any(overlaps) {
             return None;
         }
-        let trap = window < JUMP_BYTES || (entry + 1..entry + window).contains(&resume_pc);
+        let trap = !breakpoint::can_jump(entry, window) || (entry + 1..entry + window).contains(&resume_pc);
         if trap && (control::has_flag(flag::DEBUGGER) || is_blocked(constants::SIGTRAP)) {
             return None;
         }
@@ -343,7 +343,7 @@ impl Table {
     /// Replaces the trap with a faster jump, once the thread has hit it other than by returning from its last handler.
     fn replace_trap_with_jump(&mut self, index: usize) {
         let breakpoint = &mut self.breakpoints[index];
-        if !breakpoint.trapped || breakpoint.window < JUMP_BYTES {
+        if !breakpoint.trapped || !breakpoint::can_jump(breakpoint.entry(), breakpoint.window) {
             return;
         }
         // SAFETY: the bytes come from `breakpoint::watch`, the launcher verified the window, and the thread resumes in

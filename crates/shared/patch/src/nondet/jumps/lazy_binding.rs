@@ -15,6 +15,7 @@
 
 use super::pc_map::{self, Lengths};
 use crate::nondet::patched_sites::{ALL, READ_EXEC, protect};
+use crate::rewrite::taken;
 use crate::rewrite::window::JUMP_BYTES;
 use crate::rewrite::window::relocate::Code;
 use crate::syscalls;
@@ -98,7 +99,8 @@ fn each_site(code: &[u8], mut visit: impl FnMut(usize)) {
     });
 }
 
-/// Writes a stub and the jump to it. Returns `None`, with nothing changed, if a target is out of range.
+/// Writes a stub and the jump to it. Returns `None`, with nothing changed, if the bytes are taken or a target is
+/// out of range.
 ///
 /// # Safety
 /// The caller must be allowed to write the stub and the code at `pc`, and no branch may lead into the jump.
@@ -112,7 +114,7 @@ unsafe fn patch_site(pc: usize, stub: usize) -> Option<()> {
     let mut jump = Code::at(pc, JUMP_BYTES);
     jump.jump(stub)?;
     // A PC in the wipe maps to the instruction after `xrstor`, which cannot be repeated once the area is being zeroed.
-    if !pc_map::register(pc, stub, OWN, COPIES) {
+    if !taken::is_free(&(pc..pc + RESTORE.len())) || !pc_map::register(pc, stub, OWN, COPIES) {
         return None;
     }
     // SAFETY: guaranteed by the caller.
@@ -120,6 +122,7 @@ unsafe fn patch_site(pc: usize, stub: usize) -> Option<()> {
         written.write();
         jump.write();
     }
+    taken::take_relocated(pc, &RESTORE);
     Some(())
 }
 

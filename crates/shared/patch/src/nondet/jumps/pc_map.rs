@@ -4,12 +4,14 @@
 //! the thread must go to the stub instead. Signal handlers read the table without a lock while other threads map
 //! libraries.
 
+use crate::old_rules;
 use crate::rewrite::window::JUMP_BYTES;
+use crate::storage::Slots;
 use core::ops::Range;
 use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// The maximum number of stubs in a process. Further sites keep their traps.
-const MAX_STUBS: usize = 1024;
+/// The maximum number of stubs in a process under the old rules. Further sites keep their traps.
+const OLD_MAX_STUBS: usize = 1024;
 /// The maximum number of instructions in a stub.
 pub(super) const INSTRUCTIONS: usize = 8;
 
@@ -26,31 +28,26 @@ struct Entry {
     copies: AtomicU64,
 }
 
-static ENTRIES: [Entry; MAX_STUBS] = [const {
-    Entry { window: AtomicUsize::new(0), stub: AtomicUsize::new(0), own: AtomicU64::new(0), copies: AtomicU64::new(0) }
-}; MAX_STUBS];
-/// No entry from this index on was ever used.
-static USED: AtomicUsize = AtomicUsize::new(0);
+// SAFETY: an entry consists of integers.
+static ENTRIES: Slots<Entry> = unsafe { Slots::new() };
 
-fn used() -> &'static [Entry] {
-    &ENTRIES[..USED.load(Ordering::Acquire)]
-}
-
-/// Registers a stub; returns `false` if the table is full. Calls must not overlap.
+/// Registers a stub; returns `false` if there is no room. Calls must not overlap.
 pub(super) fn register(window: usize, stub: usize, own: Lengths, copies: Lengths) -> bool {
-    let free = used().iter().position(|entry| entry.window.load(Ordering::Relaxed) == 0).unwrap_or(used().len());
-    let Some(entry) = ENTRIES.get(free) else { return false };
+    let free = ENTRIES.iter().find(|entry| entry.window.load(Ordering::Relaxed) == 0);
+    if free.is_none() && old_rules::forbid(ENTRIES.len() + 1, OLD_MAX_STUBS) {
+        return false;
+    }
+    let Some(entry) = free.or_else(|| ENTRIES.add()) else { return false };
     entry.stub.store(stub, Ordering::Relaxed);
     entry.own.store(u64::from_le_bytes(own), Ordering::Relaxed);
     entry.copies.store(u64::from_le_bytes(copies), Ordering::Relaxed);
     entry.window.store(window, Ordering::Release);
-    USED.fetch_max(free + 1, Ordering::AcqRel);
     true
 }
 
 /// Forgets the stubs of code that was unmapped.
 pub fn forget(range: &Range<usize>) {
-    for entry in used().iter().filter(|entry| range.contains(&entry.window.load(Ordering::Relaxed))) {
+    for entry in ENTRIES.iter().filter(|entry| range.contains(&entry.window.load(Ordering::Relaxed))) {
         entry.window.store(0, Ordering::Release);
     }
 }
@@ -69,7 +66,7 @@ fn pairs(from: usize, to: usize, lengths: [u64; 2]) -> impl Iterator<Item = (Ran
 
 /// The original address of the instruction that runs at `pc` in a stub.
 pub fn original(pc: usize) -> Option<usize> {
-    used().iter().find_map(|entry| {
+    ENTRIES.iter().find_map(|entry| {
         let window = entry.window.load(Ordering::Acquire);
         let lengths = [&entry.copies, &entry.own].map(|lengths| lengths.load(Ordering::Relaxed));
         let mut found = pairs(entry.stub.load(Ordering::Relaxed), window, lengths);
@@ -79,7 +76,7 @@ pub fn original(pc: usize) -> Option<usize> {
 
 /// The address of the relocated copy of the instruction at `pc`, if a jump overwrote its bytes.
 pub fn copy_of(pc: usize) -> Option<usize> {
-    used().iter().find_map(|entry| {
+    ENTRIES.iter().find_map(|entry| {
         let window = entry.window.load(Ordering::Acquire);
         if window == 0 || !(window + 1..window + JUMP_BYTES).contains(&pc) {
             return None;

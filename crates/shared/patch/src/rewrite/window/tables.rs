@@ -19,9 +19,11 @@
 use crate::analysis::decode::{Instruction, length};
 use crate::analysis::functions::CodeAnalysis;
 use crate::analysis::functions::marks::OffsetSet;
+use crate::old_rules;
 use core::ops::Range;
 
-/// The maximum number of entries read from a table.
+/// A table counts as ended after so many entries in a row that lead out of its function. Under the old rules, no more
+/// entries than this are read at all.
 const ENTRIES: usize = 4096;
 /// How many instructions to search backwards for the one that set a register.
 const BACK: usize = 8;
@@ -78,16 +80,30 @@ impl IndirectTargets {
                 Role::Lea(distance) => {
                     has_tables = true;
                     if let Some(after) = known.address_of(at + bytes) {
-                        distances(known, after.wrapping_add_signed(distance)).for_each(|to| self.marks.mark(to));
+                        self.mark_table(distances(known, after.wrapping_add_signed(distance)));
                     }
                 }
-                Role::AddressTable(table) => addresses(known, table).for_each(|to| self.marks.mark(to)),
+                Role::AddressTable(table) => self.mark_table(addresses(known, table)),
             }
             before.rotate_right(1);
             before[0] = at;
             at += bytes;
         }
         (!adds_up || has_tables).then_some(())
+    }
+
+    /// Marks the targets of a table, whose length is unknown.
+    fn mark_table(&mut self, targets: impl Iterator<Item = usize>) {
+        let mut end = ENTRIES;
+        for (index, target) in targets.enumerate() {
+            if index == end {
+                break;
+            }
+            self.marks.mark(target);
+            if self.function.contains(&target) && !old_rules::apply() {
+                end = index + 1 + ENTRIES;
+            }
+        }
     }
 }
 
@@ -173,14 +189,14 @@ fn from(register: u8, code: &[u8], before: &[usize]) -> Role {
 /// The file offsets of the targets in `table`, whose entries are offsets from the table's address.
 fn distances(known: &CodeAnalysis<'_>, table: usize) -> impl Iterator<Item = usize> {
     let entries = known.offset_of(table).and_then(|at| known.bytes().get(at..)).unwrap_or(&[]);
-    let entries = entries.as_chunks::<4>().0.iter().take(ENTRIES).map(|entry| i32::from_le_bytes(*entry));
+    let entries = entries.as_chunks::<4>().0.iter().map(|entry| i32::from_le_bytes(*entry));
     entries.map_while(move |far| known.code_at(table.wrapping_add_signed(far as isize)))
 }
 
 /// The file offsets of the targets in `table`, whose entries are absolute addresses.
 fn addresses(known: &CodeAnalysis<'_>, table: usize) -> impl Iterator<Item = usize> {
     let entries = known.offset_of(table).and_then(|at| known.bytes().get(at..)).unwrap_or(&[]);
-    let entries = entries.as_chunks::<8>().0.iter().take(ENTRIES).map(|entry| u64::from_le_bytes(*entry));
+    let entries = entries.as_chunks::<8>().0.iter().map(|entry| u64::from_le_bytes(*entry));
     entries.map_while(move |address| known.code_at(address as usize))
 }
 
@@ -205,6 +221,16 @@ mod tests {
         code.extend([0x90; 16]);
         let found = Instruction::at(&code[at..]).unwrap();
         Role::of(&found, &code, at, &before)
+    }
+
+    #[test]
+    fn a_long_table_is_read_to_its_end() {
+        let mut targets = super::IndirectTargets::new();
+        targets.function = 100..200;
+        targets.marks.start(100..200).unwrap();
+        let cases = std::iter::repeat_n(110, 3 * super::ENTRIES).chain([120]);
+        targets.mark_table(cases.chain(std::iter::repeat_n(7, super::ENTRIES)).chain([130]));
+        assert!(targets.marks.any(120..121) && !targets.marks.any(130..131));
     }
 
     #[test]

@@ -39,8 +39,8 @@ pub fn cached(
     variant: impl IntoIterator<Item = u64>,
     find: impl FnOnce() -> Vec<Site>,
 ) -> Vec<Site> {
-    let Some(stat) = syscall::file_stat(file.descriptor()) else { return find() };
-    let key = variant.into_iter().fold(stat.range_key(code.len(), offset), syscall::combine_key);
+    let Some(key) = file.range_key(code.len(), offset) else { return find() };
+    let key = variant.into_iter().fold(key, syscall::combine_key);
     let cache = &control::control_block().atomic_scans;
     let mut sites = Vec::new();
     if let Some(words) = cache.get(key)
