@@ -34,6 +34,7 @@ mod ordered_accesses;
 mod other_user;
 mod packed;
 mod parallel;
+mod patching;
 mod quiet_replay;
 mod reading;
 mod real_programs;
