@@ -1,6 +1,6 @@
 //! Tests that neither the size of a library nor the number of its instructions decides how they are patched.
 //!
-//! The program reads its own patched code, so nothing here depends on time.
+//! The programs read their own patched code or count their own steps, so nothing here depends on time.
 
 use relive_testing::sandbox::{Run, Sandbox};
 use std::fs;
@@ -8,6 +8,7 @@ use std::fs;
 const LIBRARY: &str = include_str!("../../../../guests/patching/library.c");
 const LOADER: &str = include_str!("../../../../guests/patching/loader.c");
 const MANY_ATOMICS: &str = include_str!("../../../../guests/patching/many_atomics.c");
+const POLLING: &str = include_str!("../../../../guests/patching/polling.c");
 
 /// More than linkers emit, as after many runs of `patchelf`.
 const SEGMENTS: usize = 40;
@@ -41,6 +42,15 @@ fn a_large_library_gets_jumps() {
         let recorded = record_and_replay(&sandbox, "serial", &["./library.so"]);
         assert_eq!(counts(&recorded), "slow: 0 spins, 0 counters, 0 calls; exchanged: 1", "the scan is {scan}");
     }
+}
+
+#[test]
+fn a_thread_that_polls_the_counter_soon_lets_another_run() {
+    let sandbox = Sandbox::new();
+    sandbox.build("loader", POLLING);
+    let reads: u64 = counts(&record_and_replay(&sandbox, "serial", &[])).parse().unwrap();
+    // The longest slice has two million ticks, and would have as many reads if they did not shorten it.
+    assert!((1..10_000).contains(&reads), "a wait takes {reads} reads");
 }
 
 #[test]

@@ -309,6 +309,9 @@ pub(crate) fn answer(found: &NondetInsn, pc: impl Fn() -> Option<usize>) -> Nond
     match found.kind {
         Kind::Time | Kind::TimeAndPlace => {
             answer.value = inputs::exchange_for_instruction(source::TIME_STAMP, answer.value);
+            // A thread that spins until the counter has advanced would use up that time within one slice, with a
+            // record for each read, while the thread that it waits for cannot run.
+            scheduler::outside::polled();
         }
         Kind::Random | Kind::Seed => answer.value = inputs::exchange_for_instruction(source::RANDOM, answer.value),
         _ => {}
