@@ -430,6 +430,9 @@ unsafe fn execute(thread: &Thread, row: &Call, number: usize, arguments: &[usize
                 }
                 emulate::emulate(thread, row, number, arguments, &[])
             }
+            Effect::Futex => scheduler::slow_clocks::convert(row, number, arguments, |real| {
+                program_call::program_syscall(number, real)
+            }),
             Effect::Schedule if number == syscall::number::SCHED_YIELD && skips_yield(thread) => 0,
             Effect::Exec => exec::handle_exec(thread, number, arguments),
             _ => program_call::program_syscall(number, arguments),

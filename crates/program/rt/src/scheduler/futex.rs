@@ -7,7 +7,7 @@
 use super::inputs::{Limit, read_pair};
 use super::queue::{self, Locked, Queue, State};
 use super::script::{self, Ending};
-use super::{perturbation, position, recording, slow_clocks, stalls};
+use super::{perturbation, position, recording, stalls};
 use crate::state::thread::Thread;
 use crate::state::{checked_memory, control, shared_mappings};
 use core::sync::atomic::Ordering::Relaxed;
@@ -55,11 +55,11 @@ impl Wait {
         let mut limit = None;
         if timeout != 0 {
             let (is_absolute, is_realtime) = (operation & COMMAND == WAIT_BITSET, operation & CLOCK_REALTIME != 0);
-            let [seconds, fraction] = slow_clocks::real_pair(read_pair(timeout)?, 1, is_absolute).map(u128::from);
+            let [seconds, fraction] = read_pair(timeout)?.map(u128::from);
             let time = (fraction << 64 | seconds).to_le_bytes();
             deadline = Some(Deadline::of_timespec(time, is_absolute, is_realtime)?);
             let clock = if is_realtime { source::REALTIME } else { source::MONOTONIC };
-            limit = Limit::of_timespec(timeout, is_absolute.then_some(clock));
+            limit = Limit::of_real_timespec(timeout, is_absolute.then_some(clock));
         }
         (bitset != 0 && address.is_multiple_of(4)).then_some(Self {
             address,

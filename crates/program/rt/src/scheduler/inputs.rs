@@ -120,6 +120,9 @@ pub(crate) fn after_call(number: usize, &[first, second, ..]: &[usize; 6], resul
     let Ok(count) = usize::try_from(result) else { return result };
     match number {
         CLOCK_GETTIME if (first as u32 as usize) < source::CLOCKS => exchange_time(first as u32 as usize, second, 1),
+        CLOCK_GETTIME if let Some(real) = read_pair(second) => {
+            write_time(second, slow_clocks::shown(first, nanoseconds(real, 1)), 1);
+        }
         GETTIMEOFDAY => exchange_time(source::REALTIME, first, 1000),
         TIME => {
             let now = slow_clocks::shown(source::REALTIME_COARSE, clock::now(source::REALTIME_COARSE));
@@ -147,9 +150,19 @@ pub(crate) struct Limit {
 
 impl Limit {
     /// The limit that the `struct timespec` at `address` gives. It is a time of `clock`, or else a length.
-    pub(super) fn of_timespec(address: usize, clock: Option<usize>) -> Option<Self> {
+    fn of_timespec(address: usize, clock: Option<usize>) -> Option<Self> {
         giver()?;
-        let time = nanoseconds(read_pair(address)?, 1);
+        Self::of_time(nanoseconds(read_pair(address)?, 1), clock)
+    }
+
+    /// The same for one that has been converted for the kernel.
+    pub(super) fn of_real_timespec(address: usize, clock: Option<usize>) -> Option<Self> {
+        giver()?;
+        let real = nanoseconds(read_pair(address)?, 1);
+        Self::of_time(clock.map_or(slow_clocks::shown_length(real), |clock| slow_clocks::shown(clock, real)), clock)
+    }
+
+    fn of_time(time: u64, clock: Option<usize>) -> Option<Self> {
         let Some(clock) = clock else { return Self::after(time) };
         let now = LAST[..source::CLOCKS].get(clock)?.load(Relaxed);
         let floors = core::array::from_fn(|other| if other == clock { time } else { 0 });

@@ -43,6 +43,15 @@ fn a_limit_that_only_the_recording_exceeds_is_no_failure() {
 }
 
 #[test(full)]
+fn each_deadline_and_each_remaining_time_agrees_with_slower_clocks() {
+    let sandbox = with_guest("hunt/timing/clocks.c");
+    for arguments in ["late", "late threads"] {
+        let (status, result) = hunt(&sandbox, &format!("-n 2 ./program {arguments}"));
+        assert!(status == Some(0) && result["passed"] == 1 && result["clock_divisor"].is_u64(), "{result}");
+    }
+}
+
+#[test(full)]
 fn a_failure_that_slower_clocks_do_not_prevent_is_reported() {
     assert_eq!(hunt_in_limits("./program late-and-wrong", 66)["failure"]["own_cost"], Value::Null);
 }

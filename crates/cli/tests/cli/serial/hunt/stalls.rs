@@ -122,6 +122,16 @@ fn each_variation_is_found_and_named() {
 }
 
 #[test(full)]
+fn each_deadline_is_shifted_with_the_wall_clock() {
+    let sandbox = with_guest("hunt/timing/clocks.c");
+    for arguments in ["./program", "./program threads", "--level syscall ./program threads"] {
+        let (status, result) = hunt(&sandbox, &format!("-n 16 --vary clock {arguments}"));
+        assert_eq!(status, Some(0), "{arguments}: {result}");
+        succeeds(&sandbox, "rm midnight");
+    }
+}
+
+#[test(full)]
 fn a_handler_runs_before_a_read_returns_what_its_sender_wrote_later() {
     let sandbox = with_guest("hunt/timing/signals.c");
     for name in ["handled", "handled-sigqueue", "handled-tgkill"].repeat(repetitions(7, 100)) {
