@@ -132,6 +132,16 @@ fn each_deadline_is_shifted_with_the_wall_clock() {
 }
 
 #[test(full)]
+fn a_read_is_short_only_if_a_late_packet_could_explain_it() {
+    let sandbox = with_guest("hunt/timing/whole_reads.c");
+    let status = |kind| hunt(&sandbox, &format!("-n 16 --vary reads --max-stall 0 ./program {kind}")).0;
+    for kind in ["closed", "half-closed", "urgent", "low-water", "counted", "unix"] {
+        assert_eq!(status(kind), Some(0), "{kind}");
+    }
+    assert_eq!(status("open"), Some(66));
+}
+
+#[test(full)]
 fn a_handler_runs_before_a_read_returns_what_its_sender_wrote_later() {
     let sandbox = with_guest("hunt/timing/signals.c");
     for name in ["handled", "handled-sigqueue", "handled-tgkill"].repeat(repetitions(7, 100)) {

@@ -1,10 +1,12 @@
-//! `hunt --vary`: shorter reads on stream sockets, and other orders of a folder's entries.
+//! `hunt --vary`: shorter reads on TCP sockets, and other orders of a folder's entries.
 
 use super::Arrival;
 use super::calls::{code_of, has_visits, visit};
 use crate::state::thread::Thread;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use relive_sys::linux::syscall::number::{GETDENTS64, GETSOCKOPT, IOCTL, READ, RECVFROM, RECVMSG, SETSOCKOPT};
+use relive_sys::linux::syscall::number::{
+    GETDENTS64, GETSOCKOPT, IOCTL, POLL, READ, RECVFROM, RECVMMSG, RECVMSG, SETSOCKOPT,
+};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::stalls::{Action, Kind};
 
@@ -14,12 +16,37 @@ const SO_RCVLOWAT: usize = 18;
 const SO_PROTOCOL: usize = 38;
 const SOCK_STREAM: u32 = 1;
 const IPPROTO_TCP: u32 = 6;
+const TCP_INQ: u32 = 36;
 const MSG_DONTWAIT: u32 = 0x40;
 const MSG_PEEK: usize = 2;
 const FIONREAD: u32 = 0x541B;
 
-/// A bit for each descriptor, modulo 64, of which the program has asked what is there. It may rely on the answer.
-static PEEKED: AtomicU64 = AtomicU64::new(0);
+/// The inodes of the TCP sockets of which the program has asked what is there, and then zeros. It may rely on the answer,
+/// also through a duplicate of the descriptor.
+static PEEKED: [AtomicU64; 256] = [const { AtomicU64::new(0) }; _];
+
+fn inode_of(fd: usize) -> Option<u64> {
+    syscall::file_identity(fd as u32).map(|[_, inode]| inode)
+}
+
+fn note_peek(fd: usize) {
+    if socket_option(fd, SO_PROTOCOL) == Some(IPPROTO_TCP)
+        && let Some(inode) = inode_of(fd)
+    {
+        for entry in &PEEKED {
+            if entry.compare_exchange(0, inode, Relaxed, Relaxed).err().is_none_or(|found| found == inode) {
+                return;
+            }
+        }
+    }
+}
+
+/// Once the table is full, that holds for every socket.
+fn may_have_peeked(fd: usize) -> bool {
+    let inode = inode_of(fd);
+    let mut entries = PEEKED.iter().map(|entry| entry.load(Relaxed));
+    entries.find(|&entry| entry == 0 || Some(entry) == inode) != Some(0)
+}
 
 fn socket_option(fd: usize, option: usize) -> Option<u32> {
     let mut value = 0u32;
@@ -29,20 +56,38 @@ fn socket_option(fd: usize, option: usize) -> Option<u32> {
     (unsafe { syscall6(GETSOCKOPT, fd, SOL_SOCKET, option, value_at, length_at, 0) } == 0).then_some(value)
 }
 
-/// Whether the read may be cut short. A user of edge-triggered epoll then waits for a new edge, which only TCP can give.
-fn may_be_short(fd: usize, flags: u32) -> bool {
-    flags & !MSG_DONTWAIT == 0
-        && PEEKED.load(Relaxed) >> (fd % 64) & 1 == 0
-        && socket_option(fd, SO_TYPE) == Some(SOCK_STREAM)
-        && socket_option(fd, SO_RCVLOWAT) == Some(1)
-        && (socket_option(fd, SO_PROTOCOL) == Some(IPPROTO_TCP) || flags == 0 && syscall::is_blocking(fd as u32))
+/// Whether something has arrived that follows the queued bytes: the end of the stream, a reset, or urgent data.
+fn has_later_arrival(fd: usize) -> bool {
+    const POLLPRI: u32 = 2;
+    const POLLRDHUP: u32 = 0x2000;
+    // A `struct pollfd`. The kernel reports `POLLHUP` and `POLLERR` unasked.
+    let mut entry = [fd as u32, POLLPRI | POLLRDHUP];
+    // SAFETY: the kernel writes only that local.
+    unsafe { syscall6(POLL, entry.as_mut_ptr().expose_provenance(), 1, 0, 0, 0, 0) != 0 }
 }
 
+/// Whether the read may be cut short. Linux returns all that is queued, so a short read stands for a late packet, and the
+/// program must have no sign that the rest has arrived. A Unix socket has no packets: a small write arrives whole.
+fn may_be_short(fd: usize, flags: u32) -> bool {
+    flags & !MSG_DONTWAIT == 0
+        && socket_option(fd, SO_PROTOCOL) == Some(IPPROTO_TCP)
+        && socket_option(fd, SO_TYPE) == Some(SOCK_STREAM)
+        && socket_option(fd, SO_RCVLOWAT) == Some(1)
+        && !may_have_peeked(fd)
+        && !has_later_arrival(fd)
+}
+
+/// Whether the call tells the program how much is queued, or makes later calls do so.
 fn peeks(number: usize, arguments: &[usize; 6]) -> bool {
     match number {
         IOCTL => arguments[1] as u32 == FIONREAD,
         RECVMSG => arguments[2] & MSG_PEEK != 0,
-        _ => number == RECVFROM && arguments[3] & MSG_PEEK != 0,
+        RECVFROM | RECVMMSG => arguments[3] & MSG_PEEK != 0,
+        SETSOCKOPT => {
+            let option = [arguments[1] as u32, arguments[2] as u32];
+            option == [SOL_SOCKET as u32, SO_RCVLOWAT as u32] || option == [IPPROTO_TCP, TCP_INQ]
+        }
+        _ => false,
     }
 }
 
@@ -90,7 +135,7 @@ pub(crate) unsafe fn apply(
     let kind = match number {
         _ if !has_visits(thread) => None,
         _ if peeks(number, arguments) => {
-            PEEKED.fetch_or(1 << (fd % 64), Relaxed);
+            note_peek(fd);
             None
         }
         GETDENTS64 => Some(Kind::FolderRead),
