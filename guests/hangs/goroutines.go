@@ -24,6 +24,34 @@ func startFlush() {
 	}()
 }
 
+// Waits for a worker that needs the mutex. A third goroutine unlocks that for a while, and then locks it again.
+func lend() {
+	shelf.Lock()
+	defer shelf.Unlock()
+	var worker sync.WaitGroup
+	worker.Add(1)
+	go func() {
+		defer worker.Done()
+		till.Lock()
+		defer till.Unlock()
+		shelf.Lock()
+		shelf.Unlock()
+	}()
+	await("lockSlow", 1)
+	returned := make(chan bool)
+	go func() {
+		os.Stdout.WriteString(".")
+		time.Sleep(time.Hour)
+		shelf.Unlock()
+		worker.Wait()
+		shelf.Lock()
+		close(returned)
+	}()
+	till.Lock()
+	till.Unlock()
+	<-returned
+}
+
 func both(first, second *sync.Mutex, ready *sync.WaitGroup) {
 	first.Lock()
 	ready.Done()
@@ -55,6 +83,8 @@ func main() {
 	case "handed-over":
 		startFlush()
 		startFlush()
+	case "lent":
+		lend()
 	case "cycle-at-exit":
 		var ready sync.WaitGroup
 		ready.Add(2)

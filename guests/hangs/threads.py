@@ -7,7 +7,8 @@ import threading
 import time
 
 jobs: queue.SimpleQueue[int] = queue.SimpleQueue()
-turn = threading.Lock()
+turn, other = threading.Lock(), threading.Lock()
+both = threading.Barrier(2)
 
 
 def consume() -> None:
@@ -26,6 +27,13 @@ def nest() -> None:
         consume()  # stuck
 
 
+def cross(first: threading.Lock, second: threading.Lock) -> None:
+    with first:
+        both.wait()
+        with second:  # crossed
+            pass
+
+
 if sys.argv[1] == "queue":
     try:
         # This leaves the queue's inner lock taken by the main thread.
@@ -38,7 +46,11 @@ if sys.argv[1] == "queue":
     os.write(1, b".")
     consume()
 else:
-    worker = threading.Thread(target=nest, daemon=True)
+    if sys.argv[1] == "nests":
+        worker = threading.Thread(target=nest, daemon=True)
+    else:
+        threading.Thread(target=cross, args=(turn, other), daemon=True).start()
+        worker = threading.Thread(target=cross, args=(other, turn), daemon=True)
     worker.start()
     for _ in range(50):
         worker.join(0.01)

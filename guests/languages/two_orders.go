@@ -1,5 +1,5 @@
 // Two goroutines take two mutexes in opposite orders, while a timer keeps Go's own detector quiet. With "fixed" the orders
-// are the same.
+// are the same. With $SLEEPER a third goroutine sleeps.
 package main
 
 import (
@@ -19,7 +19,10 @@ func both(first, second *sync.Mutex, done chan bool) {
 }
 
 func main() {
-	go time.Sleep(time.Hour)
+	defer time.NewTimer(time.Hour).Stop()
+	if os.Getenv("SLEEPER") != "" {
+		go time.Sleep(time.Hour)
+	}
 	done := make(chan bool)
 	go both(&index, &store, done)
 	if len(os.Args) > 1 {

@@ -41,13 +41,19 @@ fn expect(site: &Site, command: &str, status: i32, parts: &[&str]) -> String {
 }
 
 #[test(full)]
-fn a_sleeping_goroutine_hides_no_deadlock_in_a_stripped_program() {
+fn a_timer_hides_no_deadlock_in_a_stripped_program() {
     let site = with("two_orders.go", "-ldflags='-s -w'");
     let holder = format!("holds it, and took it at main.both() {}", place("two_orders.go", "first.Lock"));
     let parts = ["cycle: goroutine", &place("two_orders.go", "guilty"), &holder, "it was created at main.main()"];
     let report = expect(&site, &format!("{HUNT} -n 9000 --seed 1 ./p"), 66, &parts);
     assert!(!report.contains("runtime."), "{report}");
     expect(&site, "relive view --no-races -o page T && grep -o 'goroutine [0-9]* waits for mutex' page", 0, &[]);
+}
+
+#[test(full)]
+fn a_cycle_that_a_sleeping_goroutine_could_break_is_shown_at_the_timeout() {
+    let parts = ["took over", "possible cycle: goroutine", &place("two_orders.go", "guilty")];
+    expect(&with("two_orders.go", ""), "SLEEPER=1 relive hunt --timeout 3s -n 9000 --seed 1 -o T ./p", 66, &parts);
 }
 
 #[test(full)]

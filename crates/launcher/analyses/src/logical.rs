@@ -12,7 +12,7 @@ use relive_checkpoints::threads::{PRESERVED, Thread};
 use relive_debuginfo::names::Frame;
 use relive_debuginfo::stacks::RawModule;
 use relive_languages::{Halted, Image, Language, LogicalThread, NativeThread, Process, Region};
-use relive_languages::{Runtime, Unreadable};
+use relive_languages::{Runtime, Unreadable, Wait};
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::maps::Mapping;
 use relive_session::replay::Replayer;
@@ -251,7 +251,7 @@ pub fn at_end(replayer: Replayer, process: &Unfinished) -> Result<Option<Vec<Log
     let mut threads = reader.all(&mut inspector, Some(process), &last)?;
     if end < very_end {
         // The thread that runs here may have finished by the end, so the events do not show that it goes on.
-        threads.push(LogicalThread::driver());
+        threads.push(LogicalThread { wait: Wait::Exits, ..LogicalThread::driver() });
     }
     inspector.deadline = Some(Instant::now() + replayed + HOLDERS_MARGIN);
     reader.add_holders(&mut inspector, &mut threads, end)?;

@@ -40,7 +40,7 @@ pub struct Report {
     running: Vec<Running>,
     /// The cycles among those that are deadlocked. Each thread waits for the next, and the last for the first.
     cycles: Vec<Vec<CycleStep>>,
-    /// The cycles that some other thread may yet break. They are no findings.
+    /// The cycles that some other thread or a signal handler may yet break. They are no findings.
     possible_cycles: Vec<Vec<CycleStep>>,
     /// If a rank was blocked in MPI: the receives without a message, and the messages without a receive.
     pending_receives: Vec<Transfer>,
@@ -227,6 +227,10 @@ impl Report {
         if self.is_undecided && timeline.gaps.lacks_syscalls {
             gaps.insert("the trace has no system calls, so a running thread may be blocked in one");
         }
+        let has_timer = timeline.groups.iter().any(|group| group.signals.from_timer && !group.has_ended);
+        if has_timer && !self.possible_cycles.is_empty() {
+            gaps.insert("the program has armed a timer, whose signal handler may break the possible cycle");
+        }
         self.notes.extend(gaps.into_iter().map(|gap| crate::text::printable(gap.to_owned())));
         if self.has_waiting_threads() {
             self.notes.extend(timeline.mismatch.clone());
@@ -238,15 +242,38 @@ impl Report {
         self.inversions.iter().chain(&self.possible_inversions).flat_map(|inversion| &inversion.steps)
     }
 
+    /// Threads that wait for the locks which each other owns have nested them in a circular order, even if a signal handler
+    /// may yet end a wait.
+    fn inversion_of(&self, cycle: &[CycleStep]) -> Option<Inversion> {
+        let blocked =
+            |step: &CycleStep| self.blocked.iter().find(|it| it.thread == step.thread && it.object == step.object);
+        let nesting = |(waiter, step): (&CycleStep, &CycleStep)| {
+            let is_owner = |it: &&Holder| it.thread == step.thread && it.claim == Claim::Owns;
+            Some(Nesting {
+                thread: step.thread.clone(),
+                holds: waiter.object.clone(),
+                held_since: blocked(waiter)?.holders.iter().find(is_owner)?.stack.clone(),
+                takes: step.object.clone(),
+                stack: blocked(step)?.stack.clone(),
+            })
+        };
+        let steps: Vec<Nesting> = cycle.iter().zip(cycle.iter().cycle().skip(1)).map(nesting).collect::<Option<_>>()?;
+        (steps.len() > 1).then_some(Inversion { steps })
+    }
+
     /// The whole report.
     pub fn new(timeline: &Timeline, schedule: &Schedule) -> Self {
         let mut report = Self::of_blocked_threads(timeline);
         let found = order::inversions(timeline);
+        let (pending, cycles): (Vec<Inversion>, Vec<_>) =
+            report.possible_cycles.iter().filter_map(|cycle| Some((report.inversion_of(cycle)?, cycle))).unzip();
         let has_happened = |inversion: &Inversion| {
             let is_in = |cycle: &[CycleStep], step: &Nesting| cycle.iter().any(|it| it.object == step.takes);
-            report.cycles.iter().any(|cycle| inversion.steps.iter().all(|step| is_in(cycle, step)))
+            let mut all = report.cycles.iter().chain(cycles.iter().copied());
+            all.any(|cycle| inversion.steps.iter().all(|step| is_in(cycle, step)))
         };
-        report.inversions = found.inversions.into_iter().filter(|inversion| !has_happened(inversion)).collect();
+        let others = found.inversions.into_iter().filter(|inversion| !has_happened(inversion));
+        report.inversions = pending.into_iter().chain(others).collect();
         report.possible_inversions = found.possible.into_iter().filter(|inversion| !has_happened(inversion)).collect();
         report.contention = contention::most_contended(timeline, schedule);
         report.advise(timeline);

@@ -11,7 +11,7 @@ use relive_sys::linux::constants::neg_errno::ETIMEDOUT;
 use relive_sys::linux::constants::{PR_SET_NAME, TIMER_ABSTIME, futex};
 use relive_sys::linux::syscall::number::{
     CLOCK_GETRES, CLOCK_GETTIME, EXECVE, EXECVEAT, EXIT, EXIT_GROUP, FUTEX, GETCPU, GETTIMEOFDAY, PIPE, PIPE2, PRCTL,
-    SCHED_YIELD, SOCKETPAIR, TIME, WAITID,
+    SCHED_YIELD, SETITIMER, SOCKETPAIR, TIME, TIMER_SETTIME, WAITID,
 };
 use relive_syscall_table::Timeout;
 
@@ -22,7 +22,7 @@ const FUTEX_COMMAND: usize = 0x7F;
 #[derive(Debug)]
 pub(crate) struct Requested {
     op: Op,
-    /// For how many nanoseconds the call sleeps unless something happens.
+    /// For how many nanoseconds the call sleeps unless something happens, or the value that it gives to a timer.
     timeout: u64,
 }
 
@@ -98,6 +98,7 @@ fn complete(thread: &Thread, &Requested { op, timeout }: &Requested, number: usi
             let slept = if result == ETIMEDOUT { timeout } else { 0 };
             Object::private(a[0]).record(op, flag::NOT_WOKEN | slept << flag::VALUE_SHIFT)
         }
+        (_, SETITIMER | TIMER_SETTIME, 0) => Record { detail: (timeout != 0).into(), ..call },
         (_, _, 0) if timeout > 0 => Record { op: Op::Sleep, detail: timeout, ..call },
         (_, PIPE | PIPE2, 0) => Record { key: read(a[0]).map_or(0, u64::from_le_bytes), ..call },
         (_, SOCKETPAIR, 0) => Record { key: read(a[3]).map_or(0, u64::from_le_bytes), ..call },
@@ -120,6 +121,9 @@ fn timeout(thread: &Thread, number: usize, a: &[usize; 6]) -> u64 {
         Some(Timeout::Timeval(time)) => duration(argument(time), 1000),
         None if number == FUTEX && a[1] & FUTEX_COMMAND == futex::WAIT => duration(a[3], 1),
         None if number == FUTEX && a[1] & FUTEX_COMMAND == futex::WAIT_BITSET => until(thread, a[3]),
+        // The value of a timer follows its interval.
+        None if number == SETITIMER && a[1] != 0 => duration(a[1].wrapping_add(16), 1000),
+        None if number == TIMER_SETTIME => duration(a[2].wrapping_add(16), 1),
         None => 0,
     }
 }

@@ -60,7 +60,7 @@ operations! {
     /// A departure from a barrier.
     Depart,
     /// The system call `object`. `key` is its first argument, and `detail` its result. `pipe` and `socketpair` have
-    /// their two descriptors in `key`.
+    /// their two descriptors in `key`. `setitimer` and `timer_settime` have the result 1 if they have armed their timer.
     Syscall,
     /// Like [`Op::Syscall`], in a `vfork` child that runs on the thread's state.
     ChildSyscall,

@@ -15,6 +15,15 @@ use relive_testing::rng::Rng;
 use relive_testing::seeds;
 use relive_testing::site::Site;
 
+/// What carries out a plan.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Threads,
+    /// Threads of a language in which any of them may release any lock.
+    WithoutOwners,
+    Job,
+}
+
 struct Worker {
     style: char,
     releaser: usize,
@@ -48,9 +57,9 @@ fn last_action(plan: &[Worker], first: &Worker) -> Option<char> {
 }
 
 /// Whether the waits alone prove the answer. They do not if a worker that sleeps could end one of them.
-fn is_provable(plan: &[Worker]) -> bool {
-    let owner =
-        |worker: &Worker| (worker.action == 'l' && plan[worker.target].style != 'h').then(|| &plan[worker.target]);
+fn is_provable(plan: &[Worker], kind: Kind) -> bool {
+    let has_owner = |lock: usize| kind != Kind::WithoutOwners && plan[lock].style != 'h';
+    let owner = |worker: &Worker| (worker.action == 'l' && has_owner(worker.target)).then(|| &plan[worker.target]);
     let last_owner =
         |first| std::iter::successors(Some(first), |&worker| owner(worker)).take(plan.len() + 1).last().unwrap();
     let has_cycle_of_owners = plan.iter().any(|worker| owner(last_owner(worker)).is_some());
@@ -58,7 +67,8 @@ fn is_provable(plan: &[Worker]) -> bool {
     plan[0].action != 's' || has_cycle_of_owners || plan.iter().all(is_accounted_for)
 }
 
-fn check_one(site: &Site, plan: &[Worker], is_job: bool) {
+fn check_one(site: &Site, plan: &[Worker], kind: Kind) {
+    let is_job = kind == Kind::Job;
     let words: Vec<String> =
         plan.iter().map(|it| format!("{}{}{}{}", it.style, it.releaser, it.action, it.target)).collect();
     let ends: Vec<Option<char>> = plan.iter().map(|worker| last_action(plan, worker)).collect();
@@ -73,35 +83,35 @@ fn check_one(site: &Site, plan: &[Worker], is_job: bool) {
         record_hang(site, &arguments, plan.len() + done, 0);
     }
     let report = site.json("relive locks --json T || test $? = 66 && rm -r T");
-    if is_provable(plan) || report["verdict"] != "undecided" {
+    if is_provable(plan, kind) || report["verdict"] != "undecided" {
         let truth = if ends.contains(&None) { "deadlock" } else { "no_deadlock" };
         assert_eq!(report["verdict"], truth, "{words:?}: {report:#}");
     }
 }
 
 /// No verdict may be wrong, and none undecided that has a proof. The first worker sleeps in every other program.
-fn check(site: &Site, is_job: bool, cases: u64) {
+fn check(site: &Site, kind: Kind, cases: u64) {
     for seed in seeds::all(if relive_testing::long() { 5 * cases } else { cases }) {
-        check_one(site, &generate(seed, if is_job { 3 } else { 4 }, seed % 2 == 1), is_job);
+        check_one(site, &generate(seed, if kind == Kind::Job { 3 } else { 4 }, seed % 2 == 1), kind);
     }
 }
 
 #[test(full)]
 fn in_c() {
-    check(&hanging("planned.c"), false, 20);
+    check(&hanging("planned.c"), Kind::Threads, 20);
 }
 
 #[test(full)]
 fn in_go() {
-    check(&hanging("planned.go"), false, 12);
+    check(&hanging("planned.go"), Kind::WithoutOwners, 12);
 }
 
 #[test(full)]
 fn in_python() {
-    check(&hanging("planned.py"), false, 6);
+    check(&hanging("planned.py"), Kind::WithoutOwners, 6);
 }
 
 #[test(full)]
 fn in_mpi() {
-    check(&Mpi::Open.site_with("hangs/planned_ranks.c").with_variable("GUEST", "./guest"), true, 6);
+    check(&Mpi::Open.site_with("hangs/planned_ranks.c").with_variable("GUEST", "./guest"), Kind::Job, 6);
 }

@@ -69,6 +69,51 @@ fn a_hunt_waits_for_a_signal_only_if_a_timer_is_set() {
     expect_parts(&hunted.stderr, &["the program deadlocked", "semaphore rung"]);
 }
 
+#[test(full)]
+fn a_cycle_that_a_timers_handler_may_leave_is_only_possible() {
+    let site = hanging("broken_cycle.c").with_variable("DELAY", "3600");
+    for source in ["alarm", "setitimer", "timer", "exec"] {
+        expect_parts(
+            &locks_of_hang(&site, source, 66),
+            &[
+                "possible cycle: thread ",
+                "Lock-order inversion: second -> first -> second",
+                "has armed a timer",
+                "Undecided",
+            ],
+        );
+    }
+    for source in ["none", "disarmed", "sleeper"] {
+        expect_parts(&locks_of_hang(&site, source, 66), &["Deadlock: 2 threads", "cycle: thread "]);
+    }
+    site.run("DELAY=3 relive hunt -n 1 $GUEST alarm").expect_code(0);
+}
+
+#[test(full)]
+fn a_signal_or_a_third_thread_may_break_a_cycle_in_python() {
+    let site = hanging("broken_cycle.py").with_variable("DELAY", "3600");
+    for how in ["alarm", "process", "lent"] {
+        let parts = ["possible cycle: thread 0", &at("broken_cycle.py", "waits"), "Undecided"];
+        expect_parts(&locks_of_hang(&site, how, 0), &parts);
+    }
+    site.run("DELAY=5 relive hunt -n 1 -- $GUEST alarm").expect_code(0);
+    // A parent that only waits sends no signal.
+    let hunted = site.run("relive hunt -n 1 --timeout 1h -- sh -c '$GUEST never; exit'").expect_code(66);
+    expect_parts(&hunted.stderr, &["the program deadlocked", "Deadlock: 2 threads", "cycle: thread 0"]);
+}
+
+#[test(full)]
+fn a_server_may_wait_for_its_parent_to_end_it() {
+    hanging("stopped_server.c").run("relive hunt -n 1 $GUEST").expect_code(0);
+}
+
+#[test(long)]
+fn a_java_thread_may_wait_for_a_shutdown_hook() {
+    let site = hanging("Hooked.java");
+    let hunted = site.run("relive hunt -n 1 --timeout 10s -- sh -c '$GUEST & sleep 3600; kill $!'").expect_code(66);
+    expect_parts(&hunted.stderr, &["took over", "can't tell", "CountDownLatch.await"]);
+}
+
 /// This is how Ctrl-C or `timeout` ends a Java program that hangs.
 #[test]
 fn a_signal_for_a_handler_that_was_installed_during_the_wait_replays() {
@@ -85,6 +130,8 @@ fn another_goroutine_may_unlock_a_mutex() {
     let parts = ["possible cycle: goroutine 1 -> main.flushing", "another thread may release it", "Undecided"];
     expect_parts(&locks_of_hang(&site, "handed-over", 0), &parts);
     site.run("relive locks --for-hunt handed-over").expect_code(0);
+    expect_parts(&locks_of_hang(&site, "lent", 0), &["possible cycle: goroutine 1 -> main.till", "Undecided"]);
+    site.run("relive locks --for-hunt lent").expect_code(0);
 }
 
 #[test(full)]
@@ -125,8 +172,12 @@ fn a_python_queue_has_no_holder() {
 
 #[test(full)]
 fn a_python_test_that_gives_up_shows_its_deadlock() {
-    let report = hanging("threads.py").run("relive record -o T -- $GUEST exits; relive locks T").expect_code(66).text();
-    expect_parts(&report, &["cycle: thread 0.0", &at("threads.py", "stuck")]);
+    let site = hanging("threads.py");
+    let report = site.run("relive record -o T -- $GUEST crosses; relive locks T").expect_code(66).text();
+    expect_parts(&report, &["Deadlock: 2 threads", "cycle: thread 0.", &at("threads.py", "crossed")]);
+    // A thread may take a lock twice in order to wait until another one releases it.
+    let report = site.run("relive record -o U -- $GUEST nests; relive locks U").expect_code(0).text();
+    expect_parts(&report, &["possible cycle: thread 0.0", &at("threads.py", "stuck"), "Undecided"]);
 }
 
 #[test(full)]

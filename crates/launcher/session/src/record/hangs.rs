@@ -6,7 +6,7 @@ use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::sampler::Sampler;
 use relive_processes::{procfs, syscalls};
 use relive_sys::linux::clock;
-use relive_trace::control::scheduler::{Scheduler, member};
+use relive_trace::control::scheduler::{Scheduler, member, signalled};
 use relive_trace::manifest::{Hang, Manifest};
 use std::path::Path;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
@@ -42,6 +42,8 @@ pub(super) struct HangWatch {
     busy_polls: u64,
     /// Follows the scheduler's count of state changes while every thread of some process waits.
     waiting: Sampler<Option<u64>>,
+    /// That count when the launcher last looked for other processes, which takes too long for every poll.
+    searched_at: Option<u64>,
     /// `None` once the run has hung.
     probe: Option<Probe>,
     cpu_time_before: Duration,
@@ -69,6 +71,7 @@ impl HangWatch {
             polls: 0,
             busy_polls: 0,
             waiting: Sampler::new(now),
+            searched_at: None,
             probe: Some(Probe::new(&chaos.probe, folder, manifest, due)),
             cpu_time_before: syscalls::cpu_time(),
             ending: Ending::default(),
@@ -104,11 +107,23 @@ impl HangWatch {
         // A stall may have held that parent up.
         let all_wait = pid != 0 && procfs::alive(pid) && !has_stalled_within(scheduler, SIGNAL_GRACE);
         self.waiting.sample(all_wait.then_some(changes), now);
-        if all_wait && scheduler.may_be_signalled.load(Relaxed) == 0 {
+        if all_wait && !self.may_be_signalled(scheduler, pid, changes) {
             return true;
         }
         let may_probe = !all_wait || self.waiting.standstill(now) >= SIGNAL_GRACE;
         may_probe && self.probe.as_mut().is_some_and(|probe| probe.poll(scheduler, blocked))
+    }
+
+    /// Whether a handler may still run in the process `pid`, all of whose threads wait.
+    fn may_be_signalled(&mut self, scheduler: &Scheduler, pid: u32, changes: u64) -> bool {
+        let is_other = |&(other, _): &(u32, _)| other != pid && procfs::alive(other);
+        match scheduler.may_be_signalled.load(Relaxed) {
+            signalled::NEVER => false,
+            signalled::BY_OTHER_PROCESS if self.searched_at.replace(changes) != Some(changes) => {
+                procfs::descendants(std::process::id(), &[]).iter().any(is_other)
+            }
+            _ => true,
+        }
     }
 
     /// A run that its strategy has only slowed ends in its overtime, and a livelock does not.

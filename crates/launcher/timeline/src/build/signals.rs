@@ -1,60 +1,58 @@
-//! Finds the processes in which a signal handler may still run, and so end a wait on a semaphore or a futex.
+//! Finds the processes in which a signal handler may still run, and so end a wait.
 //!
 //! A signal from outside the program, such as that of Ctrl-C, does not count.
 
 use super::threads::Step;
 use crate::model::Signals;
 use relive_eventlog::Op;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
-const SIGUSR1: u64 = 10;
-const SIGUSR2: u64 = 12;
 const SIGALRM: u64 = 14;
-const SIGCHLD: u64 = 17;
-/// The first real-time signal that libc leaves to programs.
-const SIGRTMIN: u64 = 34;
+/// The signals that a thread brings on itself: `SIGILL` to `SIGFPE`, `SIGSEGV`, `SIGPIPE`, `SIGXFSZ` and `SIGSYS`. And
+/// libc's own two.
+const NOT_SENT: [RangeInclusive<u64>; 5] = [4..=8, 11..=11, 13..=13, 25..=25, 31..=33];
+const ITIMER_REAL: u32 = 0;
 
-/// A timer of a process.
-#[derive(Clone, Copy, Default)]
-struct Timer {
-    is_set: bool,
-    has_handler: bool,
-}
-
-/// The timers and handlers of one process.
-#[derive(Clone, Copy, Default)]
+/// The timers and handlers of one process image. The log does not show that a timer has expired, so it stays armed.
+#[derive(Clone, Default)]
 pub(super) struct Sources {
-    /// That of `alarm` and `setitimer`, and all of `timer_create`.
-    alarm: Timer,
-    created: Timer,
-    from_process: bool,
+    /// Whether the timer of `alarm` and `setitimer` is armed, if this image has set it. The other two timers of `setitimer`
+    /// expire only while a thread runs, which could send their signals itself.
+    alarm: Option<bool>,
+    /// The armed timers of `timer_create`, each of which may have any signal.
+    created: BTreeSet<u32>,
+    /// The signals that have had a handler.
+    handled: BTreeSet<u64>,
 }
 
 impl Sources {
     pub(super) fn add(&mut self, step: &Step<'_>) {
         let record = &step.record;
         if record.op == Op::Handler {
-            self.from_process |= matches!(record.object, SIGUSR1 | SIGUSR2 | SIGCHLD | SIGRTMIN..);
-            self.alarm.has_handler |= record.object == SIGALRM;
-            self.created.has_handler = true;
+            self.handled.insert(record.object);
             return;
         }
-        match relive_syscall_table::find(record.object as usize).map_or("", |call| call.name) {
-            "alarm" => self.alarm.is_set = record.key as u32 != 0,
-            "setitimer" => self.alarm.is_set = true,
-            "timer_settime" => self.created.is_set = true,
+        let name = relive_syscall_table::find(record.object as usize).map_or("", |call| call.name);
+        match (name, record.key as u32, record.detail) {
+            ("alarm", seconds, _) => self.alarm = Some(seconds != 0),
+            ("setitimer", ITIMER_REAL, armed @ (0 | 1)) => self.alarm = Some(armed == 1),
+            ("timer_settime", timer, 1) => _ = self.created.insert(timer),
+            ("timer_settime" | "timer_delete", timer, 0) => _ = self.created.remove(&timer),
             _ => {}
         }
     }
 
     /// A fork child has its parent's handlers, but no timers.
-    pub(super) fn of_child(mut self) -> Self {
-        self.alarm.is_set = false;
-        self.created.is_set = false;
-        self
+    pub(super) fn of_child(&self) -> Self {
+        Self { handled: self.handled.clone(), ..Self::default() }
     }
 
-    pub(super) fn signals(self) -> Signals {
-        let from_timer = [self.alarm, self.created].iter().any(|timer| timer.is_set && timer.has_handler);
-        Signals { from_timer, from_process: self.from_process }
+    /// `has_alarm` says whether the process has that timer armed, which outlasts `execve`. It is brought up to date.
+    pub(super) fn signals(&self, has_alarm: &mut bool) -> Signals {
+        *has_alarm = self.alarm.unwrap_or(*has_alarm);
+        let from_process = self.handled.iter().any(|signal| !NOT_SENT.iter().any(|range| range.contains(signal)));
+        let from_timer = *has_alarm && self.handled.contains(&SIGALRM) || from_process && !self.created.is_empty();
+        Signals { from_timer, from_process }
     }
 }

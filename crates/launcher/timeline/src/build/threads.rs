@@ -260,8 +260,11 @@ impl<'a, 'g> Threads<'a, 'g> {
         for step in &requests {
             self.block(step, &requests);
         }
-        for (&group, sources) in &self.signals {
-            self.graph.timeline.groups[group as usize].signals = sources.signals();
+        let mut alarms: FxHashMap<u32, bool> = FxHashMap::default();
+        for (index, process) in &self.replay.processes {
+            let group = self.groups[index];
+            let signals = self.signals.entry(group).or_default().signals(alarms.entry(process.pid).or_default());
+            self.graph.timeline.groups[group as usize].signals = signals;
         }
         // A thread that never ran again has no event after its switch.
         for thread in self.by_index.values() {

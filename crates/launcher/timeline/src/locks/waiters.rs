@@ -27,6 +27,8 @@ pub(super) struct Waiters<'a> {
     pub(super) by_track: BTreeMap<u32, usize>,
     /// The logical threads, by group and name.
     pub(super) by_name: BTreeMap<(u32, &'a str), usize>,
+    /// The groups whose native threads only carry the logical ones, and so are left out.
+    pub(super) replaced: BTreeMap<u32, Language>,
     pub(super) verdicts: Vec<Verdict>,
 }
 
@@ -37,15 +39,14 @@ impl<'a> Waiters<'a> {
             all: Vec::new(),
             by_track: BTreeMap::new(),
             by_name: BTreeMap::new(),
+            replaced: BTreeMap::new(),
             verdicts: Vec::new(),
         };
-        let mut replaced = BTreeSet::new();
         for (index, group) in (0..).zip(&timeline.groups) {
             let Some(Ok(threads)) = group.process.and_then(|process| timeline.logical.get(&process)) else { continue };
             let mut tracks: BTreeMap<String, u32> = BTreeMap::new();
-            // The native threads of these runtimes only carry the logical ones.
-            if matches!(timeline.names.language(index), Some(Language::Go | Language::Java)) {
-                replaced.insert(index);
+            if let Some(language @ (Language::Go | Language::Java)) = timeline.names.language(index) {
+                waiters.replaced.insert(index, language);
             } else {
                 tracks.extend(timeline.tracks_of(index).map(|it| (timeline.track_name(it), it)));
             }
@@ -55,7 +56,7 @@ impl<'a> Waiters<'a> {
             }
         }
         for (index, track) in (0..).zip(&timeline.tracks) {
-            if !replaced.contains(&track.group) && !waiters.by_track.contains_key(&index) {
+            if !waiters.replaced.contains_key(&track.group) && !waiters.by_track.contains_key(&index) {
                 waiters.add(Waiter { group: track.group, track: Some(index), logical: None });
             }
         }
@@ -96,6 +97,12 @@ impl<'a> Waiters<'a> {
     /// Whether it only waits, without an event, until another thread has work for it.
     pub(super) fn is_idle(&self, index: usize) -> bool {
         self.need(index).is_none() && self.all[index].track.is_some_and(|track| self.timeline.track(track).is_idle)
+    }
+
+    /// Whether it is ending its process.
+    pub(super) fn exits(&self, index: usize) -> bool {
+        let is_last = self.all[index].track.is_some_and(|track| self.timeline.track(track).ends_process);
+        is_last || *self.wait(index) == Wait::Exits
     }
 
     /// What a waiter contributes to the verdict of the run.

@@ -3,7 +3,7 @@
 use super::verdict::{FREE, Graph, NEVER, Node, UNKNOWN, Verdict};
 use super::waiters::Waiters;
 use crate::model::{Class, Fate, Need, Ranks};
-use relive_languages::{Claim, Lock, Role, Wait};
+use relive_languages::{Claim, Language, Lock, Role, Wait};
 use std::collections::BTreeMap;
 
 /// The nodes of a process. Each goes on if one of some threads does.
@@ -13,8 +13,11 @@ struct Process {
     any: Node,
     /// Those of them that need no other, and do not end the process.
     independent: Node,
-    /// A signal handler.
+    /// A signal handler, which may post a semaphore, wake a futex, or run the code of an interpreter.
     handler: Node,
+    /// The handler of an armed timer, which may also leave any wait with `siglongjmp`. POSIX leaves that undefined, but it
+    /// is a known way to limit the time of a call.
+    timer: Node,
 }
 
 struct Wiring<'a> {
@@ -24,6 +27,8 @@ struct Wiring<'a> {
     nodes: Vec<Node>,
     processes: Vec<Process>,
     any_process: Node,
+    /// Any thread of any process that could send a signal.
+    sender: Node,
     ranks: BTreeMap<u32, Node>,
 }
 
@@ -31,10 +36,13 @@ struct Wiring<'a> {
 pub(super) fn judge(waiters: &Waiters<'_>, has_outside_help: bool) -> Vec<Verdict> {
     let mut graph = Graph::new();
     let nodes = waiters.all.iter().map(|_| graph.any([])).collect();
-    let new_process = |_| Process { any: graph.any([]), independent: graph.any([]), handler: graph.any([]) };
+    let new_process = |_| {
+        let timer = graph.any([]);
+        Process { any: graph.any([]), independent: graph.any([]), handler: graph.any([timer]), timer }
+    };
     let processes = waiters.timeline.groups.iter().map(new_process).collect();
-    let any_process = graph.any([]);
-    let mut wiring = Wiring { waiters, graph, nodes, processes, any_process, ranks: BTreeMap::new() };
+    let (any_process, sender) = (graph.any([]), graph.any([]));
+    let mut wiring = Wiring { waiters, graph, nodes, processes, any_process, sender, ranks: BTreeMap::new() };
     if has_outside_help {
         wiring.add_outside_help();
     }
@@ -60,14 +68,15 @@ impl Wiring<'_> {
         // A program that has succeeded did not need the workers that still waited for it, and has often killed them.
         if timeline.has_succeeded || timeline.gaps.lacks_processes {
             self.graph.allow(self.any_process, UNKNOWN);
+            self.graph.allow(self.sender, UNKNOWN);
         }
         for (group, process) in timeline.groups.iter().zip(&self.processes).filter(|(group, _)| !group.has_ended) {
             self.graph.allow(self.any_process, process.any);
             if group.signals.from_timer {
-                self.graph.allow(process.handler, UNKNOWN);
+                self.graph.allow(process.timer, UNKNOWN);
             }
             if group.signals.from_process {
-                self.graph.allow(process.handler, self.any_process);
+                self.graph.allow(process.handler, self.sender);
             }
         }
     }
@@ -107,12 +116,21 @@ impl Wiring<'_> {
         };
         let node = self.nodes[index];
         self.graph.allow(node, needed);
-        if self.waiters.all[index].role() != Role::Housekeeping {
-            let process = self.process(index);
-            self.graph.allow(process.any, node);
-            if [FREE, UNKNOWN].contains(&needed) && *wait != Wait::Exits {
-                self.graph.allow(process.independent, node);
-            }
+        let process = self.process(index);
+        if *wait == Wait::Native && self.waiters.need(index).is_some() {
+            self.graph.allow(node, process.timer);
+        }
+        if self.waiters.all[index].role() == Role::Housekeeping {
+            return;
+        }
+        self.graph.allow(process.any, node);
+        if [FREE, UNKNOWN].contains(&needed) && !self.waiters.exits(index) {
+            self.graph.allow(process.independent, node);
+        }
+        if !self.waiters.group(index).has_ended {
+            // Only its child, which is a sender itself, or a handler makes a waiting parent do anything.
+            let is_parent = self.waiters.need(index) == Some(&Need::Child);
+            self.graph.allow(self.sender, if is_parent { process.handler } else { node });
         }
     }
 
@@ -123,9 +141,12 @@ impl Wiring<'_> {
     fn of_any_thread(&mut self, index: usize, is_shared: bool) -> Node {
         let process = self.process(index);
         let helpers = self.graph.any([process.any, if is_shared { self.any_process } else { NEVER }]);
-        // A handler may not use other objects than these.
-        let object = self.waiters.all[index].track.and_then(|track| self.waiters.timeline.awaited_object(track));
-        if object.is_some_and(|object| matches!(object.class, Class::Semaphore | Class::Futex)) {
+        // A handler may not use other objects than these. But Java runs each handler in a new thread, which may use any.
+        let (timeline, waiter) = (self.waiters.timeline, self.waiters.all[index]);
+        let object = waiter.track.and_then(|track| timeline.awaited_object(track));
+        if object.is_some_and(|object| matches!(object.class, Class::Semaphore | Class::Futex))
+            || self.waiters.replaced.get(&waiter.group) == Some(&Language::Java)
+        {
             self.graph.allow(helpers, process.handler);
         }
         self.graph.perhaps(helpers)

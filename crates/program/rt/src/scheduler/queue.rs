@@ -12,7 +12,7 @@ mod model;
 pub(super) mod sharers;
 mod states;
 
-use super::{policy, script};
+use super::{policy, script, stalls};
 use crate::state::control;
 use crate::state::invariant::{self, Invariant};
 use crate::stream::chunk;
@@ -23,7 +23,7 @@ use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use machine::{Host, Machine, Newcomer, Process, Table};
 pub(super) use machine::{Members, Poll};
 use relive_sys::linux::{procfs, syscall};
-use relive_trace::control::scheduler::{Domain, Member, Scheduler};
+use relive_trace::control::scheduler::{Domain, Member, Scheduler, signalled};
 use states::Holder;
 pub(super) use states::State;
 
@@ -94,8 +94,14 @@ impl Host for Runtime {
         procfs::exists(pid)
     }
 
-    fn may_be_signalled(self) -> bool {
-        MAY_BE_SIGNALLED.load(Relaxed)
+    fn may_be_signalled(self) -> u32 {
+        if MAY_BE_SIGNALLED.load(Relaxed) {
+            signalled::PERHAPS
+        } else if stalls::handles_termination() {
+            signalled::BY_OTHER_PROCESS
+        } else {
+            signalled::NEVER
+        }
     }
 
     fn sharers(self) -> impl Iterator<Item = machine::Sharer> {

@@ -269,6 +269,12 @@ pub(super) fn note_action(signal: u32, has_handler: bool) {
     HANDLED.fetch_or(u64::from(has_handler).rotate_left(signal), Relaxed);
 }
 
+/// Whether the program has a handler of `SIGHUP`, `SIGINT`, `SIGQUIT` or `SIGTERM`.
+pub(super) fn handles_termination() -> bool {
+    const TERMINATING: u64 = 1 << 1 | 1 << 2 | 1 << 3 | 1 << 15;
+    HANDLED.load(Relaxed) & TERMINATING != 0
+}
+
 /// Maps the file at the start of a recorded program. If that fails, the process has no stalls.
 pub(super) fn open() {
     if let Some(file) = script::map(&policy::chaos().stalls_path) {

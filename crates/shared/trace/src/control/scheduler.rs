@@ -28,7 +28,7 @@ pub struct Scheduler {
     pub sweep_at: AtomicU32,
     /// The id of a process in which every thread waits for another one; otherwise 0.
     pub deadlock: AtomicU32,
-    /// 1 if a signal handler may still end that deadlock.
+    /// Whether a signal handler may still end that deadlock, as a value of [`signalled`].
     pub may_be_signalled: AtomicU32,
     /// Counts how often a thread has started to wait, which orders the queues.
     pub arrivals: AtomicU64,
@@ -67,6 +67,16 @@ pub struct Domain {
     pub ticket: AtomicU64,
     /// The largest clock that a thread had at the end of a run.
     pub clock: AtomicU64,
+}
+
+/// Values of [`Scheduler::may_be_signalled`].
+pub mod signalled {
+    /// The process has no such handler.
+    pub const NEVER: u32 = 0;
+    /// It has one, or has sent a signal to one of its threads.
+    pub const PERHAPS: u32 = 1;
+    /// It has only handlers of the signals that ask a program to end, which another process may send.
+    pub const BY_OTHER_PROCESS: u32 = 2;
 }
 
 /// Values of [`Member::state`].

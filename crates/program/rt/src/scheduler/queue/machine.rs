@@ -55,8 +55,8 @@ pub(in crate::scheduler) trait Host: Copy {
     fn has_ended(self, tid: u32) -> bool;
     fn is_stopped(self, tid: u32) -> bool;
     fn process_exists(self, pid: u32) -> bool;
-    /// Whether a signal may make a waiting thread of this process runnable.
-    fn may_be_signalled(self) -> bool;
+    /// Whether a signal may make a waiting thread of this process runnable, as a value of `signalled`.
+    fn may_be_signalled(self) -> u32;
     /// The sharers of this process that are not forgotten.
     fn sharers(self) -> impl Iterator<Item = Sharer>;
     fn forget(self, sharer: Sharer);
@@ -315,7 +315,7 @@ impl<'a, H: Host> Machine<'a, H> {
         self.hand_over(self.domain(), next);
         let mut states = self.of_process().map(|(_, member)| State::of(member)).peekable();
         if next.is_none() && states.peek().is_some() && states.all(|state| state == State::Waiting) {
-            self.table.may_be_signalled.store(self.host.may_be_signalled().into(), Relaxed);
+            self.table.may_be_signalled.store(self.host.may_be_signalled(), Relaxed);
             self.store(self.table.deadlock, self.process.pid);
         }
     }

@@ -147,8 +147,8 @@ impl Host for &Step<'_> {
         threads.any(|(role, thread)| u32::from(pid_of(role.process)) == pid && thread.phase.is_alive())
     }
 
-    fn may_be_signalled(self) -> bool {
-        self.scenario.has_signals
+    fn may_be_signalled(self) -> u32 {
+        self.scenario.has_signals.into()
     }
 
     fn sharers(self) -> impl Iterator<Item = Sharer> {
