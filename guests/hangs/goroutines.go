@@ -24,29 +24,32 @@ func startFlush() {
 	}()
 }
 
-// Waits for a worker that needs the mutex. A third goroutine unlocks that for a while, and then locks it again.
+func restock(done chan bool) {
+	till.Lock()
+	defer till.Unlock()
+	shelf.Lock()
+	shelf.Unlock()
+	close(done)
+}
+
+// Unlocks another goroutine's mutex for a while, and then locks it again.
+func borrow(done, returned chan bool) {
+	os.Stdout.WriteString(".")
+	time.Sleep(time.Hour)
+	shelf.Unlock()
+	<-done
+	shelf.Lock()
+	close(returned)
+}
+
+// Is in a cycle with `restock`, although its own source has a release for each lock that it takes.
 func lend() {
 	shelf.Lock()
 	defer shelf.Unlock()
-	var worker sync.WaitGroup
-	worker.Add(1)
-	go func() {
-		defer worker.Done()
-		till.Lock()
-		defer till.Unlock()
-		shelf.Lock()
-		shelf.Unlock()
-	}()
+	done, returned := make(chan bool), make(chan bool)
+	go restock(done)
 	await("lockSlow", 1)
-	returned := make(chan bool)
-	go func() {
-		os.Stdout.WriteString(".")
-		time.Sleep(time.Hour)
-		shelf.Unlock()
-		worker.Wait()
-		shelf.Lock()
-		close(returned)
-	}()
+	go borrow(done, returned)
 	till.Lock()
 	till.Unlock()
 	<-returned
