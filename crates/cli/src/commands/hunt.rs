@@ -71,7 +71,7 @@ pub(crate) struct HuntArgs {
     /// Stall the threads and processes of a run for at most this long in all, to outlast sleeps and time limits; 0 for no stalls
     #[arg(long, value_name = "TIME", value_parser = max_stall, default_value = DEFAULT_MAX_STALL)]
     max_stall: Duration,
-    /// Also give some runs short reads on stream sockets, another order of folder entries, or the end of a day
+    /// Also give some runs short reads on TCP sockets, another order of folder entries, or the end of a day
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = ["reads", "folders", "clock", "all"])]
     vary: Vec<String>,
     /// The first seed; later runs get the next numbers [default: random]

@@ -20,7 +20,7 @@ const DRAWS: usize = 4;
 /// What `--vary` changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Variation {
-    /// A read on a stream socket returns fewer bytes.
+    /// A read on a TCP socket returns fewer bytes.
     Reads,
     /// A folder's entries come in another order.
     Folders,

@@ -169,7 +169,7 @@ fn is_own_file(folder: &Path, name: &str, contents: Contents) -> bool {
         _ if RECORDED.contains(&name) || is_data_file(name) || is_copy(name) || name.starts_with(".job.json.") => true,
         // The library level removes its own files after a failed recording.
         _ => {
-            is_whole_trace && (DERIVED_FILES.contains(&name) || name.ends_with(".part.json") || name.ends_with(".tape"))
+            is_whole_trace && (DERIVED_FILES.contains(&name) || name.ends_with(".part.json") || name.strip_suffix(".tape").is_some())
         }
     }
 }
