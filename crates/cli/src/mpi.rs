@@ -3,6 +3,7 @@
 //! The outer relive only starts the MPI launcher, with `relive record` or `relive replay` inserted before each program,
 //! and summarises the result.
 
+pub(crate) mod from_inputs;
 pub(crate) mod replay;
 
 use crate::exit::{self, ExitWith};

@@ -121,7 +121,7 @@ pub(crate) fn record_into(
         };
         let reached = &mut |limit| report_limit(limit, options);
         let recorded = match member {
-            Some(member) => record_rank(&options_of_session, member, reached),
+            Some(member) => record_rank(&options_of_session, member, options.rank_trace, reached),
             None => record(&options_of_session, reached),
         };
         let recorded = recorded.map_err(|error| {

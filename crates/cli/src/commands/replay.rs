@@ -8,6 +8,7 @@ mod job;
 mod job_debugging;
 mod library;
 mod program;
+mod rank;
 mod search;
 
 use crate::open::{self, Needs};

@@ -1,5 +1,7 @@
-//! Replays a whole MPI job through its launcher: for `relive replay`, for event logs, or to make a rank self-contained.
+//! Replays a whole MPI job: for `relive replay`, for event logs, or to make a rank self-contained. Here that is done on
+//! the real library, through the job's launcher; [`FromInputs`] needs neither.
 
+use super::from_inputs::FromInputs;
 use super::{fresh_name, own_command};
 use crate::exit::{self, ExitWith, OWN_FAILURE};
 use crate::{embedded, message, output};
@@ -20,10 +22,40 @@ pub(crate) struct JobReplayOptions {
     pub(crate) verbose: bool,
 }
 
+impl JobReplayOptions {
+    /// The flags that pass these options on to the replay of a rank.
+    pub(super) fn flags(self, output: Output) -> impl Iterator<Item = OsString> {
+        let flags = [
+            (self.allow.rebuilt, "--allow-rebuilt"),
+            (self.allow.processor, "--allow-processor"),
+            (self.verbose, "--verbose"),
+            (self.allow.other_data, "--allow-other-data"),
+            (output == Output::Hidden, "--quiet"),
+        ];
+        flags.into_iter().filter(|(is_given, _)| *is_given).map(|(_, flag)| flag.into())
+    }
+}
+
+/// Whether the ranks' traces come from a replay on the real library. Another build is not bound to the recorded inputs.
+pub(crate) fn needs_library(trace: &JobTrace, allow: Allow) -> bool {
+    !trace.has_inputs()
+        || allow.rebuilt && trace.can_run_again() && launcher(trace).is_ok()
+        || trace.are_inputs_refuted() && can_run_as_recorded(trace)
+}
+
+/// Whether a job whose trace has the inputs can run again here, on the recorded programs and input files.
+pub(crate) fn can_run_as_recorded(trace: &JobTrace) -> bool {
+    trace.can_run_again()
+        && launcher(trace).is_ok()
+        && UsedFiles::of(trace, None).has_same_inputs()
+        && trace.has_same_programs()
+}
+
 /// The folder of a self-contained trace of `rank`. If there is none, replays the job once to derive it.
 pub(crate) fn self_contained(trace: &JobTrace, rank: u32, how: JobReplayOptions) -> Result<PathBuf> {
     let recorded = trace.rank_folder(rank)?;
-    if trace.manifests()[rank as usize].environment_recorded {
+    if !needs_library(trace, how.allow) {
+        derive(trace, &[rank], how)?;
         return Ok(recorded);
     }
     let derived = derived_folder(&recorded);
@@ -42,21 +74,29 @@ pub(crate) fn self_contained(trace: &JobTrace, rank: u32, how: JobReplayOptions)
 }
 
 /// Whether `rank` can replay alone.
-pub(crate) fn is_derived(trace: &JobTrace, rank: u32) -> bool {
-    trace
-        .rank_folder(rank)
-        .is_ok_and(|folder| trace.manifests()[rank as usize].environment_recorded || derived_folder(&folder).is_dir())
+pub(crate) fn is_derived(trace: &JobTrace, rank: u32, allow: Allow) -> bool {
+    if !needs_library(trace, allow) {
+        return trace.replays_alone(rank);
+    }
+    trace.rank_folder(rank).is_ok_and(|folder| derived_folder(&folder).is_dir())
 }
 
 /// Makes `ranks` self-contained, with one replay of the job at most.
 pub(crate) fn derive(trace: &JobTrace, ranks: &[u32], how: JobReplayOptions) -> Result<()> {
-    let missing: Vec<u32> = ranks.iter().copied().filter(|&rank| !is_derived(trace, rank)).collect();
+    let missing: Vec<u32> = ranks.iter().copied().filter(|&rank| !is_derived(trace, rank, how.allow)).collect();
     let folders = missing.iter().map(|&rank| trace.rank_folder(rank)).collect::<Result<Vec<_>, _>>()?;
     let which = match missing[..] {
         [] => return Ok(()),
         [rank] => format!("rank {rank}"),
         _ => format!("{} ranks", missing.len()),
     };
+    if !needs_library(trace, how.allow) {
+        if !how.quiet {
+            message::say(format_args!("replaying the job once to regenerate the large messages of {which}"));
+        }
+        let product = Product::SelfContained(&missing);
+        return FromInputs { trace, wanted: &missing, product, how, output: Output::Hidden }.run();
+    }
     launcher(trace)?;
     if !how.quiet {
         message::say(format_args!(
@@ -82,6 +122,10 @@ pub(crate) fn derive(trace: &JobTrace, ranks: &[u32], how: JobReplayOptions) -> 
 
 /// Replays the job only for its `product`. The user sees no output, and gets no new files.
 pub(crate) fn replay_for(trace: &JobTrace, product: Product<'_>, how: JobReplayOptions) -> Result<()> {
+    if trace.has_inputs() && matches!(product, Product::EventLogs(_)) {
+        let wanted: Vec<u32> = (0..trace.size()).collect();
+        return FromInputs { trace, wanted: &wanted, product, how, output: Output::Hidden }.run();
+    }
     UsedFiles::of(trace, None).without_new_outputs(|| replay_job(trace, product, how, Output::Hidden))
 }
 
@@ -102,11 +146,11 @@ pub(crate) enum Product<'a> {
     EventLogs(&'a EventLogs),
 }
 
-/// Replays the whole job once. Returns an error unless it went as recorded.
+/// Replays the whole job once, on the real library. Returns an error unless it went as recorded.
 pub(crate) fn replay_job(trace: &JobTrace, product: Product<'_>, how: JobReplayOptions, output: Output) -> Result<()> {
     // Check the files of all ranks first, so that a problem is reported once and before anything runs.
     for rank in 0..trace.size() {
-        Replayer::open(&trace.rank_folder(rank)?, &embedded::runtime()?, how.allow)?;
+        Replayer::open_order(&trace.rank_folder(rank)?, &embedded::runtime()?, how.allow)?;
     }
     let board = Board::named(trace, &fresh_name(), &embedded::cache_folder()?);
     let mut command = own_command("replay")?;
@@ -118,13 +162,7 @@ pub(crate) fn replay_job(trace: &JobTrace, product: Product<'_>, how: JobReplayO
         }
         Product::EventLogs(logs) => command.extend(["--event-logs".into(), logs.folder().into()]),
     }
-    let flags = [
-        (how.allow.rebuilt, "--allow-rebuilt"),
-        (how.verbose, "--verbose"),
-        (how.allow.other_data, "--allow-other-data"),
-        (output == Output::Hidden, "--quiet"),
-    ];
-    command.extend(flags.into_iter().filter(|(is_given, _)| *is_given).map(|(_, flag)| flag.into()));
+    command.extend(how.flags(output));
     let ran = launcher(trace)?.run(|_| command.clone(), output);
     let judged = ran.map_err(Into::into).and_then(|ran| judge(trace, &board, &ran));
     board.remove();

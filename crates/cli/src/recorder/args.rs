@@ -6,6 +6,7 @@ use clap::Args;
 use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
 use relive_processes::cpu_features::CpuLevel;
 use relive_processes::redact::Pattern;
+use relive_session::record::RankTrace;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -39,11 +40,14 @@ pub(crate) struct RecordArgs {
     /// Inputs can't be recorded on Linux before 5.11, or for a Go program with --level sync.
     #[arg(long)]
     pub(crate) environment: bool,
-    /// For an MPI job, record each rank's inputs and received messages, so that a rank can be replayed on its own
+    /// For an MPI job, store every message that a rank receives
     ///
-    /// Without this option only the order is recorded, and a replay runs the whole job again.
+    /// Without this option a rank stores 64 MiB of large messages, and a replay gets the others from their senders.
     #[arg(long)]
     pub(crate) messages: bool,
+    /// What the trace of an MPI rank holds besides its inputs.
+    #[arg(skip)]
+    pub(crate) rank_trace: RankTrace,
     /// The job's name; the relive process that starts the MPI launcher passes it to the ranks
     #[arg(long, hide = true)]
     pub(crate) job: Option<String>,
@@ -60,11 +64,10 @@ pub(crate) struct RecordArgs {
     /// the kernel.
     ///
     /// atomics: as sync, plus every atomic operation of the program and its libraries. Use it to record Rust, C, C++ or
-    /// OpenMP in parallel, if the program has debug information and no data races. Implies --environment, and for an MPI
-    /// job --messages.
+    /// OpenMP in parallel, if the program has debug information and no data races. Implies --environment.
     ///
     /// serial: one thread runs at a time, and every context switch is recorded. Use it for programs with data
-    /// races, atomics or custom locks. Implies --environment, and for an MPI job --messages.
+    /// races, atomics or custom locks. Implies --environment.
     ///
     /// syscall: as serial, but no function of libc is intercepted, so `relive races` does not work. auto and serial choose
     /// it for static, musl and Go programs. Use it when another level refuses a program. Implies --environment.
@@ -161,6 +164,7 @@ impl RecordArgs {
             order_only: false,
             environment: true,
             messages: false,
+            rank_trace: RankTrace::default(),
             job: None,
             level: Level::Auto,
             cpu: None,

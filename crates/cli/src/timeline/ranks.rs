@@ -117,7 +117,7 @@ impl Ranks {
             }
         }
         derive(&self.trace, &needed, self.how)?;
-        if all.iter().all(|&rank| is_derived(&self.trace, rank)) {
+        if all.iter().all(|&rank| is_derived(&self.trace, rank, self.how.allow)) {
             return self.messages_of(&all);
         }
         let mut run = self.logs(self.trace.folder())?;

@@ -1,4 +1,4 @@
-//! Tests MPI jobs under Open MPI and MPICH: order traces, failures, replay of a single rank, and bad input.
+//! Tests MPI jobs under Open MPI and MPICH: default and order traces, failures, replay of a single rank, and bad input.
 
 mod across_ranks;
 mod applications;
@@ -6,6 +6,7 @@ mod atomics;
 mod bad_input;
 mod deadlocks;
 mod debugging;
+mod default_trace;
 mod failures;
 mod hunting;
 mod hybrid;

@@ -125,7 +125,11 @@ fn check(case: &Case) {
         site.write(file, text);
     }
     let run = |line: &str| site.run(&format!("set -e; {prepare}; {line} < {input}; cat /dev/null {results}"));
-    let recorded = run(&format!("relive record -o T -- $MPIRUN -n 4 {command}")).expect_code(0).text();
+    let default =
+        site.run(&format!("set -e; {prepare}; relive record -o D -- $MPIRUN -n 4 {command} < {input}")).expect_code(0);
+    let replayed = site.run("relive replay --rank 0,1,2,3 D").expect_code(0);
+    assert_eq!(replayed.text(), default.text(), "{name} from its inputs");
+    let recorded = run(&format!("relive record --order-only -o T -- $MPIRUN -n 4 {command}")).expect_code(0).text();
     assert!(recorded.contains(shows), "{name}: {recorded}");
     let is_known = KNOWN_FAILURES.lines().any(|line| line.split('\t').next() == Some(name));
     for number in 1..=if long() { 3 } else { 1 } {

@@ -38,14 +38,18 @@ impl Mpi {
         }
     }
 
-    /// A site whose commands can use `$MPIRUN` and `$MPICC`.
+    /// A site whose commands can use `$MPIRUN` and `$MPICC`. Its ranks leave out every payload that they can.
     pub fn site(self) -> Site {
         match self {
             Self::Open => needs::OPEN_MPI.require(),
             Self::Mpich => needs::MPICH.require(),
             Self::Open5 | Self::Mpich5 | Self::StandardAbi => needs::NEWER_MPI.require(),
         }
-        Site::new().isolated().with_variable("MPIRUN", &self.launcher()).with_variable("MPICC", &self.compiler())
+        Site::new()
+            .isolated()
+            .with_variable("RELIVE_MPI_BUDGET", "0")
+            .with_variable("MPIRUN", &self.launcher())
+            .with_variable("MPICC", &self.compiler())
     }
 
     /// A site in which `./guest` is built from `sources`, which is relative to `guests/` and may be a pattern.

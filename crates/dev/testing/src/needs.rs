@@ -132,6 +132,8 @@ pub const MPI_PROGRAMS: Need =
     probed("Debian's MPI programs", "dpkg --status $(grep -v '^#' xtask/packages_long.txt)", LONG_SETUP);
 /// The Python binding of MPI.
 pub const MPI4PY: Need = probed("mpi4py", "/usr/bin/python3 -c 'import mpi4py'", Install("python3-mpi4py"));
+/// The Boehm collector.
+pub const LIBGC: Need = probed("libgc", "test -e /usr/include/gc.h", Install("libgc-dev"));
 /// `NumPy`, for Debian's Python.
 pub const NUMPY: Need = probed("NumPy", "/usr/bin/python3 -c 'import numpy'", Install("python3-numpy"));
 /// Chromium, and the Node.js package that drives it.

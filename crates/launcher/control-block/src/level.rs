@@ -6,6 +6,9 @@
 
 mod binary;
 mod flags;
+mod rank;
+
+pub use rank::has_openmp_teams;
 
 use relive_processes::launch::Runtime;
 use relive_processes::procfs;
@@ -13,6 +16,7 @@ use relive_processes::program_names::Kind;
 use relive_processes::{maps, restrictions};
 use relive_store::saved_files::Executable;
 use relive_trace::accesses;
+use relive_trace::control::rank::option;
 use relive_trace::control::scheduler::answer;
 use relive_trace::control::{Control, IN_USE, flag};
 use rustix::thread::futex;
@@ -49,6 +53,8 @@ pub enum Reason {
     PythonRank,
     /// The threads of `OpenBLAS` spin on plain variables.
     OpenBlas,
+    /// A garbage collector stops the other threads with signals, and scans their stacks.
+    Collector,
     /// The Java virtual machine.
     Java,
     /// Node.js.
@@ -86,6 +92,7 @@ impl fmt::Display for Reason {
             Self::Python => "is Python with threads",
             Self::PythonRank => "is Python, whose modules may start threads",
             Self::OpenBlas => "uses OpenBLAS",
+            Self::Collector => "has threads and a garbage collector",
             Self::Java => "is a Java virtual machine",
             Self::Node => "is Node.js",
             Self::Futexes => "makes its own futex calls",
@@ -185,7 +192,12 @@ impl Chooser {
         let image = slots.filter(|slot| slot.pid.load(Acquire) == pid).map(|slot| slot.process.load(Acquire)).max();
         let files = self.files_of(image.unwrap_or(u32::MAX), pid);
         let has_threads = kind == answer::FIRST_THREAD;
-        let mut choice = if is_rank { choose_for_rank(&files) } else { self.choose(&files, has_threads) };
+        let mut choice = match control.rank.options.load(Acquire) & option::HOLDS_ORDER {
+            _ if !is_rank => self.choose(&files, has_threads),
+            0 => rank::choose_before_init(&files),
+            _ if has_threads => rank::choose_at_first_thread(&files, &control.rank),
+            _ => None,
+        };
         if kind == answer::TIMER && choice.is_none() && !is_rank {
             choice = self.choose_for_timer(&files);
         }
@@ -259,18 +271,6 @@ impl Chooser {
         });
         Some(Choice::new(program, serial))
     }
-}
-
-/// A rank must choose before `MPI_Init`, whether it will have threads or not, and the MPI library itself is full of
-/// atomics. So only the names of its files count.
-fn choose_for_rank(files: &[PathBuf]) -> Option<Choice> {
-    let program = files.first()?.clone();
-    let openblas = || files.iter().any(|file| Kind::OpenBlasLibrary.includes(name(file))).then_some(Reason::OpenBlas);
-    let reason = match reason_by_name(&program, files).or_else(openblas)? {
-        Reason::Python => Reason::PythonRank,
-        reason => reason,
-    };
-    Some(Choice::new(program, Some(reason)))
 }
 
 /// A path and a modification time, because a build may replace a binary during the recording.

@@ -40,6 +40,8 @@ pub enum Kind {
     OpenMpLibrary,
     /// `OpenBLAS`.
     OpenBlasLibrary,
+    /// A garbage collector that stops the program's threads with signals.
+    CollectorLibrary,
     /// Its atomics and futex calls belong to functions that relive intercepts, or its callers show by their imports that
     /// they reach them.
     SystemLibrary,
@@ -112,7 +114,8 @@ const fn row(kind: Kind) -> Row {
             "a replay needs the recording processor's extensions for vectors and cryptography",
         ),
         Kind::OpenMpLibrary => (Form::Prefix, "libgomp libomp.so libomp5 libiomp5", SERIAL),
-        Kind::OpenBlasLibrary => (Form::Part, "openblas", "a rank that loads it gets the serial level"),
+        Kind::OpenBlasLibrary => (Form::Part, "openblas", "a rank that loads it gets the serial level with --messages"),
+        Kind::CollectorLibrary => (Form::Prefix, "libgc.so", "a rank with threads that loads it gets the serial level"),
         Kind::SystemLibrary => (
             Form::Prefix,
             "libc.so libc- ld-linux ld-2 libpthread libstdc++ libc++ libgcc_s",

@@ -4,6 +4,7 @@
 //! - [`Launcher`]: the command line of `mpirun`, with the programs replaced by relive.
 //! - [`JobTrace`]: the traces of all ranks, and which rank failed first.
 //! - [`Board`]: the status files that the relive processes of a replay share.
+//! - [`Spool`]: the files through which replaying ranks pass the payloads that their traces lack.
 //!
 //! [`crate::record::record_rank`] records one rank, and [`crate::replay::Replayer::run_rank`] replays one.
 
@@ -15,6 +16,7 @@ mod member;
 mod nested;
 mod printed;
 pub(crate) mod processors;
+mod spool;
 mod trace;
 
 pub use board::Board;
@@ -25,6 +27,7 @@ pub use member::{Linked, Member, linked};
 pub(crate) use member::{environment_for_replay, without_memory_hooks};
 pub use nested::NestedJob;
 pub(crate) use printed::{Extent, Keeper, Printed};
+pub use spool::Spool;
 pub use trace::{Calls, JobTrace, create_rank_folder, derived_folder, keep_unfinished};
 pub(crate) use trace::{DERIVING, abort_of, function_name};
 

@@ -11,6 +11,7 @@ mod hangs;
 mod launching;
 mod memory;
 mod probe;
+pub(crate) mod rank;
 pub(crate) mod schedule_log;
 mod startup;
 mod strategies;
@@ -20,11 +21,12 @@ pub use chaos::{Chaos, Plan, Steering, job_seed_with_buffering, random_seed};
 pub(crate) use closing::{Cut, finish, hidden_warnings};
 pub use error::RecordError;
 pub use memory::Memory;
+pub use rank::RankTrace;
 pub use strategies::SEED_PERIOD;
 
-use crate::mpi::NestedJob;
-use crate::mpi::{Keeper, Member};
+use crate::mpi::{Member, NestedJob};
 use memory::Libraries;
+use rank::RankRecording;
 use relive_binaries::ordered_accesses::declared::Incomplete;
 use relive_binaries::ordered_accesses::{Declared, OrderedAccesses};
 use relive_control_block::control_block::{ControlBlock, Setup};
@@ -162,17 +164,17 @@ pub fn record(options: &RecordOptions<'_>, reached: &mut dyn FnMut(Limit)) -> Re
     record_as(options, None, reached)
 }
 
-/// Runs the program as a rank of an MPI job, and records it. The trace is self-contained if the environment is
-/// recorded.
+/// Runs the program as a rank of an MPI job, and records it. `trace` applies if the environment is recorded.
 ///
 /// # Errors
 /// As [`record`].
 pub fn record_rank(
     options: &RecordOptions<'_>,
     member: &Member,
+    trace: RankTrace,
     reached: &mut dyn FnMut(Limit),
 ) -> Result<Recorded, RecordError> {
-    record_as(options, Some(member), reached)
+    record_as(options, Some(RankRecording { member, trace }), reached)
 }
 
 /// Whether a test has passed. One that exits with 0 when its runner ends it has not.
@@ -232,13 +234,12 @@ fn begin(
     options.chaos.inspect(|chaos| chaos.install(shared.control(), manifest.mpi.is_some()));
     shared.control().scheduler.chaos.is_hunt.store((options.is_for_hunt && manifest.mpi.is_none()).into(), Relaxed);
     limits::start(shared.control(), &limits);
-    shared.control().rank.number.store(manifest.mpi.as_ref().map_or(0, |rank| rank.rank), Relaxed);
     Ok(shared)
 }
 
 fn record_as(
     options: &RecordOptions<'_>,
-    member: Option<&Member>,
+    member: Option<RankRecording<'_>>,
     reached: &mut dyn FnMut(Limit),
 ) -> Result<Recorded, RecordError> {
     let RecordOptions { program, runtime, folder, level, memory, .. } = *options;
@@ -254,10 +255,8 @@ fn record_as(
     let shared = Arc::new(begin(options, data, &mut manifest, &accesses)?);
     let has_gaps = declared.as_ref().is_some_and(|declared| !declared.incomplete().is_empty());
     shared.control().declared.has_gaps.store(has_gaps.into(), Relaxed);
-    let is_order_of_rank = member.is_some() && !options.environment;
-    let printed = if is_order_of_rank { Keeper::start(&shared, folder).map_err(RecordError::Session)? } else { None };
-    let files = member.map(|member| startup::files_of_rank(options, member, &shared.control().rank));
-    let _files = files.transpose().map_err(RecordError::Session)?;
+    let running = member.map(|rank| rank.start(options, &shared, &manifest, declared.as_ref()));
+    let running = running.transpose().map_err(RecordError::Session)?;
     let scan_cache = scan_cache::ScanCache::load(runtime, &shared);
     let service = serve(options, &shared, data, declared.clone(), member.is_some()).map_err(RecordError::Session)?;
     let timer = flight::Timer::start(&shared, options).map_err(RecordError::Session)?;
@@ -295,7 +294,8 @@ fn record_as(
     let met = shared.loaded_accesses(&accesses);
     manifest.accesses = met.to_manifest();
     manifest.fixed_layout = started.fixed_layout;
-    let finished = printed.map_or(Ok(()), Keeper::finish).and(finish(&shared, folder, manifest, outcome, &cut));
+    let finished =
+        running.map_or(Ok(()), |rank| rank.finish(folder)).and(finish(&shared, folder, manifest, outcome, &cut));
     let mut closed = Recorded { seed: options.chaos.map(|it| it.seed), ..summary(&shared, folder, outcome, finished) };
     closed.hidden_warnings.extend(file_copies(options));
     closed.partly_known = declared.as_ref().map(Declared::incomplete);
@@ -413,7 +413,7 @@ pub(crate) fn membarrier_flag() -> u32 {
 
 fn begin_manifest(
     options: &RecordOptions<'_>,
-    member: Option<&Member>,
+    member: Option<RankRecording<'_>>,
     variables: Vec<(OsString, OsString)>,
 ) -> Result<Manifest, RecordError> {
     let RecordOptions { program, version, redacted, .. } = *options;
@@ -428,10 +428,7 @@ fn begin_manifest(
     manifest.environment_recorded = options.environment;
     manifest.syscall_level = options.syscall_level;
     (manifest.level, manifest.level_chosen) = (options.level, options.chooses_level);
-    manifest.mpi = member.map(Member::described);
-    if let (Some(rank), false) = (&mut manifest.mpi, options.environment) {
-        rank.processors = crate::mpi::processors::present();
-    }
+    manifest.mpi = member.map(|rank| rank.described(options));
     if member.is_some() {
         // List the libraries now, because the MPI launcher may kill this process together with the rank.
         manifest.libraries = binary_id::libraries(&program.loader, &program.executable);

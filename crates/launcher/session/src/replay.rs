@@ -3,6 +3,8 @@
 //!
 //! The analyses, the checkpoint engine and the debuggers are functions over a [`Replayer`], in crates of their own.
 
+use crate::mpi::Spool;
+use crate::record::rank::options_of_order;
 use crate::record::schedule_log;
 use ending::Run;
 use paths::{find_program, working_folder};
@@ -18,12 +20,13 @@ use relive_store::saved_files::ImageFiles;
 use relive_store::solution::{Solution, Unusable};
 use relive_trace::control::flag;
 use relive_trace::derived::DerivedOrder;
+use relive_trace::manifest::Level;
 use relive_trace::recording::Recording;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::ChildStdout;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -93,6 +96,10 @@ pub struct Replayer {
     deadline: Option<Instant>,
     /// From then on a detection pass ends once it has found racing bytes, which leaves time to identify them.
     half_time: Option<Instant>,
+    /// Bits of [`relive_trace::control::rank::option`] that say how the trace of a rank holds the order.
+    order_options: u32,
+    /// How a rank gets the payloads that its trace lacks, if the other ranks are replayed too.
+    spool: Option<Arc<Spool>>,
 }
 
 /// The signal in [`Ending::Interrupted`] if a time limit has ended the replay.
@@ -146,7 +153,23 @@ impl Replayer {
     /// [`ReplayError`] if the trace is damaged or too old, a file that it needs is missing or changed, or the CPU lacks
     /// a feature.
     pub fn open(folder: &Path, runtime: &Runtime, allow: Allow) -> Result<Self, ReplayError> {
+        Self::of(Recording::open(folder)?, folder, runtime, allow)
+    }
+
+    /// Like [`Self::open`], for [`Self::run_rank`]. Leaves out the inputs of a trace that also holds the order.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_order(folder: &Path, runtime: &Runtime, allow: Allow) -> Result<Self, ReplayError> {
         let mut recording = Recording::open(folder)?;
+        let order_options = options_of_order(&recording.manifest);
+        if recording.manifest.holds_order() {
+            recording.drop_inputs();
+        }
+        Ok(Self { order_options, ..Self::of(recording, folder, runtime, allow)? })
+    }
+
+    fn of(mut recording: Recording, folder: &Path, runtime: &Runtime, allow: Allow) -> Result<Self, ReplayError> {
         schedule_log::write(&recording);
         let manifest = &recording.manifest;
         let working = manifest.folder.as_path();
@@ -186,6 +209,8 @@ impl Replayer {
             folder: folder.to_owned(),
             runtime: runtime.clone(),
             inputs: recording.expand_inputs(folder)?,
+            order_options: options_of_order(&recording.manifest),
+            spool: None,
             recording,
             program,
             rebuilt,
@@ -221,9 +246,29 @@ impl Replayer {
         Ok(Self { selection: alone.selection.with_sharers(&alone.recording), ..alone })
     }
 
+    /// Lets a rank pass payloads to the other ranks, and get its own from them. It can then be replayed only once.
+    #[must_use]
+    pub fn with_spool(self, spool: Option<Arc<Spool>>) -> Self {
+        Self { spool, ..self }
+    }
+
+    /// Whether another attempt can follow one that has diverged.
+    pub fn can_retry(&self) -> bool {
+        self.spool.is_none()
+    }
+
     /// Returns the replay policy for the first attempt.
     pub fn first_policy(&self) -> Policy {
+        let has_atomics = self.recording.manifest.level == Level::Atomics && !self.recording.is_reduced();
         match self.selection.only() {
+            // In strict order, threads that spin side by side advance in lock-step.
+            _ if !self.can_retry() => {
+                if has_atomics {
+                    Policy::Relaxed
+                } else {
+                    Policy::Timestamps
+                }
+            }
             _ if self.instrument.flags & flag::DRIVEN != 0 || self.is_solved() => Policy::Timestamps,
             None => Policy::choose(&self.recording, &self.folder),
             // A replay of a single process cannot derive the order of all processes.
@@ -309,6 +354,11 @@ impl Replayer {
         let (ending, nonfatal) = thread::scope(|scope| {
             if let Some((from, to)) = stdout.zip(output) {
                 scope.spawn(move || copy_output(from, to));
+            }
+            let (_stop, stopped) = mpsc::channel();
+            if let Some(spool) = &self.spool {
+                let shared = &shared;
+                scope.spawn(move || spool.supervise(shared, &stopped));
             }
             let run = Run::new(self, &shared, &leader, &blocked, &service, policy);
             let ending = run.to_the_end();

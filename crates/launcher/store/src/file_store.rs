@@ -56,6 +56,10 @@ impl FileStore {
             return Self { folder: cache.join("files"), is_beside_traces: false, spares_recent: false };
         }
         let name = format!(".relive-files-{}", rustix::process::geteuid().as_raw());
+        // The ranks of a job share it with the other traces, and the job's folder holds only the job.
+        let is_rank =
+            trace.file_name().and_then(|name| name.to_str()?.strip_prefix("rank-")?.parse::<u32>().ok()).is_some();
+        let trace = if is_rank { trace.parent().unwrap_or(trace) } else { trace };
         Self { folder: trace.with_file_name(name), is_beside_traces: true, spares_recent: false }
     }
 

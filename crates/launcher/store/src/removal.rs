@@ -8,6 +8,7 @@ use crate::{HUNT_PREFIX, RECIPE, event_log, file_store, solution, source_facts};
 use relive_trace::derived::{ATOMICS_REFUTED, DERIVED, INVALIDATED};
 use relive_trace::job::{JOB, Job};
 use relive_trace::manifest::MANIFEST;
+use relive_trace::mpi::marks;
 use relive_trace::packed::{INDEX, Index};
 use relive_trace::{compressed, mpi, saved_files};
 use std::fs;
@@ -15,10 +16,19 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 /// The files of a recording, besides the numbered ones and the saved copies.
-const RECORDED: [&str; 6] =
-    [".manifest.json.new", "opened.list", file_store::copies::FILE, mpi::files::NAME, "stdout.lines", "stderr.lines"];
+const RECORDED: [&str; 9] = [
+    ".manifest.json.new",
+    "opened.list",
+    file_store::copies::FILE,
+    mpi::files::NAME,
+    "stdout.lines",
+    "stderr.lines",
+    marks::GAPS,
+    marks::WINDOWS,
+    marks::WARNED,
+];
 /// The files that replays and analyses add.
-const DERIVED_FILES: [&str; 11] = [
+const DERIVED_FILES: [&str; 12] = [
     DERIVED,
     ".derived.order.new",
     INVALIDATED,
@@ -29,10 +39,11 @@ const DERIVED_FILES: [&str; 11] = [
     "races.json",
     "decisive-switch.json",
     "unchecked",
-    "unordered-atomics",
+    marks::REGENERATED,
+    marks::INPUTS_REFUTED,
 ];
 /// The temporary folders of other commands have one of these names, and then a process id.
-const TEMPORARY_FOLDERS: [&str; 4] = ["learn.", "deriving.", event_log::TEMPORARY, HUNT_PREFIX];
+const TEMPORARY_FOLDERS: [&str; 5] = ["learn.", "deriving.", marks::REGENERATING, event_log::TEMPORARY, HUNT_PREFIX];
 
 /// What a trace folder may hold of relive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -169,7 +180,10 @@ fn is_own_file(folder: &Path, name: &str, contents: Contents) -> bool {
         _ if RECORDED.contains(&name) || is_data_file(name) || is_copy(name) || name.starts_with(".job.json.") => true,
         // The library level removes its own files after a failed recording.
         _ => {
-            is_whole_trace && (DERIVED_FILES.contains(&name) || name.ends_with(".part.json") || name.strip_suffix(".tape").is_some())
+            is_whole_trace
+                && (DERIVED_FILES.contains(&name)
+                    || name.ends_with(".part.json")
+                    || name.strip_suffix(".tape").is_some())
         }
     }
 }

@@ -204,6 +204,7 @@ pub(crate) fn is_member(name: &str) -> bool {
     name == MANIFEST
         || name == DERIVED
         || name == LIST
+        || name == relive_trace::mpi::marks::REGENERATED
         || name == crate::RECIPE
         || name == crate::file_store::copies::FILE
         || name == crate::solution::FILE

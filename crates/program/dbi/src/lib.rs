@@ -68,6 +68,7 @@ pub use memory::{RemoteToolMemory, Reserve, ToolMemory};
 pub use process::emulation::interrupts::{FAULT_SIGNALS, Fault, RESTART};
 pub use process::emulation::{Emulator, Kernel, ThreadBlock};
 pub use process::native;
+pub use process::native_threads::allow_native_threads;
 pub use process::protection::Protector;
 pub use process::requeue::move_to_front;
 pub use reclaim::outside_cache;

@@ -20,6 +20,7 @@
 
 pub(crate) mod emulation;
 mod mappings;
+pub(crate) mod native_threads;
 pub(crate) mod protection;
 pub(crate) mod requeue;
 pub(crate) mod signals;

@@ -2,6 +2,7 @@
 
 use super::call::Call;
 use super::datatype::{self, Layout, SAMPLED_BLOCKS};
+use super::gaps::{self, Route};
 use super::library::{Helper, Library, has_option, out};
 use super::{log, role};
 use alloc::vec::Vec;
@@ -22,7 +23,9 @@ pub(super) struct Span {
     pub(super) count: usize,
     pub(super) datatype: usize,
     pub(super) peers: Peers,
-    layout: Layout,
+    pub(super) layout: Layout,
+    /// `None` if its payloads are always stored.
+    pub(super) route: Option<Route>,
     is_checked: bool,
 }
 
@@ -69,8 +72,15 @@ impl Sample {
 }
 
 impl Span {
-    pub(super) const EMPTY: Self =
-        Self { address: 0, count: 0, layout: Layout::EMPTY, datatype: 0, peers: Peers::Implied, is_checked: false };
+    pub(super) const EMPTY: Self = Self {
+        address: 0,
+        count: 0,
+        layout: Layout::EMPTY,
+        datatype: 0,
+        peers: Peers::Implied,
+        route: None,
+        is_checked: false,
+    };
 
     /// # Safety
     /// `datatype` must be valid unless `count` is 0.
@@ -78,7 +88,7 @@ impl Span {
     unsafe fn new(library: &Library, address: usize, count: i64, datatype: usize) -> Self {
         // SAFETY: guaranteed by the caller.
         let layout = if count > 0 { unsafe { datatype::layout(library, datatype) } } else { Layout::EMPTY };
-        Self { address, count: count.max(0) as usize, datatype, peers: Peers::Implied, layout, is_checked: true }
+        Self { address, count: count.max(0) as usize, datatype, layout, is_checked: true, ..Self::EMPTY }
     }
 
     /// The buffer that these arguments of a call describe. The library must have accepted them.
@@ -91,6 +101,16 @@ impl Span {
     /// The bytes of its data.
     pub(super) fn bytes(&self) -> usize {
         self.count * self.layout.size
+    }
+
+    #[inline]
+    pub(super) fn on(self, route: Option<Route>) -> Self {
+        Self { route, ..self }
+    }
+
+    /// `count` of its elements, from the one with the index `first`.
+    pub(super) fn part(&self, first: usize, count: usize) -> Self {
+        Self { address: self.address.wrapping_add_signed(first as isize * self.layout.extent), count, ..self.clone() }
     }
 
     /// This span without a checksum, for a buffer that the call may not fill.
@@ -109,14 +129,18 @@ impl Span {
         // SAFETY: the library has filled the status and the buffer.
         unsafe {
             library.call(Helper::GetCount, [status, library.byte, out(&mut bytes)]);
-            // After an error, and for more than 2 GiB, the status does not say how much was written.
-            if error != 0 || bytes == Abi::UNDEFINED {
+            // After an error the status does not say how much was written.
+            if error != 0 {
                 return self.store(call, self.count);
             }
-            let whole = bytes as usize / self.layout.size;
-            self.check(whole.min(self.count));
-            if role().stores() {
-                self.store(call, (bytes as usize).div_ceil(self.layout.size).min(self.count));
+            let mut all = bytes as usize;
+            if bytes == Abi::UNDEFINED {
+                library.call(Helper::GetElementsLarge, [status, library.byte, out(&mut all)]);
+            } else {
+                self.check((all / self.layout.size).min(self.count));
+            }
+            if role().stores() && !gaps::leave(call, self, (*library.fields(status))[0], all.min(self.bytes())) {
+                self.store(call, all.div_ceil(self.layout.size).min(self.count));
             }
         }
     }
@@ -127,11 +151,15 @@ impl Span {
             // SAFETY: the library has just written the buffer.
             unsafe { self.check(self.count) };
         }
-        self.store(call, self.count);
+        match &self.route {
+            // SAFETY: as above.
+            Some(route) if self.is_checked => unsafe { gaps::leave_or_store(call, self, route) },
+            _ => self.store(call, self.count),
+        }
     }
 
-    fn store(&self, call: &mut Call<'_>, elements: usize) {
-        if role().stores() {
+    pub(super) fn store(&self, call: &mut Call<'_>, elements: usize) {
+        if role().stores() && !has_option(option::IS_DISCARDED) {
             datatype::ranges(&self.layout, self.address as isize, elements)
                 .for_each(|(at, bytes)| call.wrote(at as usize, bytes));
         }
@@ -185,7 +213,10 @@ pub(super) unsafe fn of_call(call: &Call<'_>) -> Vec<Span> {
     for output in call.target.entry.function.outputs {
         if let Output::Buffer(buffer) = output {
             // SAFETY: the library has accepted the arguments.
-            unsafe { each_span(call, buffer, &mut |span| spans.push(span)) };
+            unsafe {
+                let route = Route::of_collective(call);
+                each_span(call, buffer, &mut |span| spans.push(span.on(route.clone())));
+            }
         }
     }
     spans

@@ -9,7 +9,8 @@ use super::{
     Role, callbacks, chaos, complete, contained, datatype, divergence, lifecycle, logged, outputs, probe, receive,
     request_calls, role, send, turn_slot, windows,
 };
-use crate::{late_receive, pending, regions, steps};
+use crate::windows::Moment;
+use crate::{files, gaps, late_receive, pending, regions, steps};
 use alloc::vec::Vec;
 use core::cell::Cell;
 use core::ffi::CStr;
@@ -41,6 +42,12 @@ pub(super) struct Call<'a> {
     pub(super) written: Vec<Range<usize>>,
     /// The addresses and the new bytes of what has changed in windows, oldest first.
     pub(super) changes: Vec<(usize, Vec<u8>)>,
+    /// The payloads that it leaves out, encoded.
+    pub(super) gaps: Vec<u8>,
+    /// It is a flush that completes the fetch of a flag or a counter.
+    pub(super) fetches_flag: bool,
+    /// An earlier call has filled the buffer that it looks at now.
+    pub(super) repeats_delivery: bool,
     begun: Option<Begun>,
     /// The numbers of its [`steps`], or 0 until they are counted.
     pub(super) first_step: Cell<u64>,
@@ -161,6 +168,9 @@ impl<'a> Call<'a> {
             pc: entered.pc,
             written: Vec::new(),
             changes: Vec::new(),
+            gaps: Vec::new(),
+            fetches_flag: false,
+            repeats_delivery: false,
             begun: None,
             first_step: Cell::new(0),
             last_step: Cell::new(0),
@@ -184,9 +194,16 @@ impl<'a> Call<'a> {
                 self.passed();
             } else if !is_test && self.target.is_counted {
                 self.begin();
+                gaps::offer(self);
                 pending::before_call(self);
                 chaos::before_call(self);
-                windows::compare(self);
+                windows::compare(self, Moment::Before);
+            }
+            if self.target.frees_members {
+                gaps::communicator_freed();
+            }
+            if self.target.opens_file && role() == Role::RecordContained {
+                files::note_opened_by_library(self.word(1));
             }
             let before = if role().stores() { outputs::before(self) } else { Vec::new() };
             let result =
@@ -320,7 +337,7 @@ impl<'a> Call<'a> {
         let is_done = self.begun.is_some_and(|begun| log::finish(begun, self.target.id, self.pc));
         if role().stores() {
             if self.begun.is_some() {
-                windows::compare(self);
+                windows::compare(self, Moment::After);
             }
             // SAFETY: the call has written these ranges.
             unsafe { contained::store(self, result) };

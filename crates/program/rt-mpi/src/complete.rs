@@ -298,6 +298,7 @@ unsafe fn account(call: &mut Call<'_>, set: &Set, limit: u64, error: i32) {
 #[inline]
 unsafe fn finished(call: &mut Call<'_>, mut taken: Taken, completion: Completion, status: usize, error: i32) {
     let (library, request) = (call.library, &mut *taken.request);
+    call.repeats_delivery = core::mem::replace(&mut request.is_delivered, request.is_active);
     // SAFETY: the library has filled the status and the buffers.
     unsafe {
         match &mut request.operation {
@@ -321,6 +322,7 @@ unsafe fn finished(call: &mut Call<'_>, mut taken: Taken, completion: Completion
             }
         }
     }
+    call.repeats_delivery = false;
     if completion != Completion::Query {
         request_calls::deactivate(request);
     }

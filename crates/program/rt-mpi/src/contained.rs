@@ -6,13 +6,13 @@
 //! [`relive_trace::record::Record::Run`].
 //!
 //! ```text
-//! function · hash of the call · number of ranges · (address, length) of each range · the bytes of each range
+//! function · hash of the call · number of ranges · (address, length) of each range · the bytes of each range · gaps
 //! ```
 
 use super::call::{self, Call};
 use super::divergence::{self, Described, Named};
 use super::{Role, callbacks, lifecycle, per_thread, role, windows};
-use crate::steps;
+use crate::{gaps, steps};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cell::Cell;
@@ -92,7 +92,7 @@ pub(super) unsafe fn store(call: &mut Call<'_>, result: usize) {
     let addresses: Vec<_> = changes.iter().map(|change| change.0).chain(ranges.iter().map(|it| it.start)).collect();
     let source = |(_, bytes): &(usize, Vec<u8>)| bytes.as_ptr().expose_provenance()..bytes.as_ptr_range().end.addr();
     ranges.splice(..0, changes.iter().map(source));
-    let total = ranges.iter().map(|range| range.len() + RANGE_BYTES).sum::<usize>();
+    let total = ranges.iter().map(|range| range.len() + RANGE_BYTES).sum::<usize>() + call.gaps.len();
     if total >= u32::MAX as usize - HEAD_BYTES {
         return call::refuse(
             &call.target.entry,
@@ -112,6 +112,11 @@ pub(super) unsafe fn store(call: &mut Call<'_>, result: usize) {
             ranges.drain(..).for_each(|range| {
                 head.extend_from_slice(core::slice::from_raw_parts(range.start as *const u8, range.len()));
             });
+        }
+        if ranges.is_empty() {
+            head.extend_from_slice(&call.gaps);
+        } else if !call.gaps.is_empty() {
+            ranges.push(call.gaps.as_ptr().expose_provenance()..call.gaps.as_ptr_range().end.addr());
         }
         append(MPI, result, &head, &ranges);
     }
@@ -163,6 +168,8 @@ pub(super) unsafe fn restore(call: &mut Call<'_>) -> usize {
         call::refuse(&call.target.entry, why, call.pc);
     }
     order_before(call);
+    // SAFETY: guaranteed by the caller.
+    unsafe { gaps::supply(call) };
     let changes_libc = matches!(call.target.class(), Class::Init | Class::Finalize);
     // SAFETY: guaranteed by the caller.
     unsafe {
@@ -212,7 +219,7 @@ unsafe fn restore_result(call: &mut Call<'_>) -> usize {
     let mut rest = &together[..];
     for &[address @ .., a, b, c, d] in ranges {
         let (address, bytes) = (usize::from_le_bytes(address), u32::from_le_bytes([a, b, c, d]) as usize);
-        if call.target.class() == Class::Window(Window::Allocate) {
+        if matches!(call.target.class(), Class::Window(Window::Allocate | Window::AllocateShared)) {
             windows::map(address..address + bytes);
         }
         Action::Writes(address, bytes).report();
@@ -225,7 +232,10 @@ unsafe fn restore_result(call: &mut Call<'_>) -> usize {
             }
         }
     }
+    let listed = [rest, &read(&mut filler, usize::MAX)].concat();
     filler.finish(MPI.into());
+    // SAFETY: this is the call's record.
+    unsafe { gaps::fill(call, &listed) };
     order_after(call);
     if call.target.class() == Class::Abort {
         lifecycle::exit_as_aborted(call.int(1));

@@ -5,7 +5,7 @@
 
 use super::call::Call;
 use super::library::{Helper, Library, out};
-use super::{per_thread, role};
+use super::{gaps, holds_order, per_thread, role};
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -82,7 +82,12 @@ pub(super) unsafe fn layout(library: &Library, datatype: usize) -> Layout {
     {
         return found.clone();
     }
-    let detail = if role().stores() { Detail::All } else { Detail::Sample };
+    let detail = match role() {
+        // A derived trace must have the checksums of the trace that it follows.
+        _ if gaps::are_left() || holds_order() => Detail::MessageOrder,
+        role if role.stores() => Detail::All,
+        _ => Detail::Sample,
+    };
     // SAFETY: guaranteed by the caller.
     let found = unsafe { decode(library, datatype, detail) };
     per_thread().layouts.borrow_mut().0[index] = (datatype, generation, found.clone());
@@ -139,9 +144,12 @@ unsafe fn decode(library: &Library, datatype: usize, detail: Detail) -> Layout {
         // SAFETY: as above.
         None => unsafe { is_long_double(library, datatype) },
     };
-    if layout.size == layout.hull.1 && (detail != Detail::MessageOrder || constructor.is_none()) {
-        layout.is_bytes = constructor.map_or(layout.size == 1, |it| it.children.iter().any(|child| child.is_bytes));
-        return layout;
+    if layout.size == layout.hull.1 {
+        let has_bytes = |it: &Constructor| it.children.iter().any(|child| child.is_bytes);
+        layout.is_bytes = constructor.as_ref().map_or(layout.size == 1, has_bytes);
+        if detail != Detail::MessageOrder || constructor.is_none() {
+            return layout;
+        }
     }
     let most = if detail == Detail::Sample { SAMPLED_BLOCKS + 1 } else { usize::MAX };
     let blocks = constructor.and_then(|constructor| constructor.blocks(library, most));

@@ -171,6 +171,8 @@ pub(super) fn other_entry(what: &dyn Display, entry: &Entry<'_>, pc: usize) -> !
         Entry::Init { .. } => &"MPI_Init",
         Entry::LastPosition(_) | Entry::After { .. } | Entry::Marked(_) => &"an OpenMP operation",
         Entry::Abort { .. } => &"MPI_Abort",
+        Entry::Ordered(_) => &"an operation of its threads",
+        Entry::Posted(_) => &"a send, a receive or a probe",
         Entry::Data(_) | Entry::Match(..) | Entry::Cancelled(_) | Entry::Failed { .. } => &"the end of an MPI call",
     };
     diverge(likely::CALLS, pc, format_args!("the program reaches {what}, but the recording has {recorded} next"))

@@ -8,6 +8,7 @@ use super::{interpose, role};
 use alloc::vec::Vec;
 use relive_rt::gate::boundary;
 use relive_rt::state::control;
+use relive_sys::image::loaded::Module;
 use relive_sys::linux::syscall;
 use relive_sys::sync::lock::Lock;
 
@@ -29,7 +30,19 @@ fn own_process() -> u32 {
 /// # Safety
 /// `function` must be an exit handler that takes `argument`.
 pub(super) unsafe fn keep(function: usize, argument: usize) {
+    if releases_iostreams(function) {
+        // SAFETY: guaranteed by the caller. The standard streams stay usable.
+        return unsafe { core::mem::transmute::<usize, unsafe extern "C" fn(usize)>(function)(argument) };
+    }
     HANDLERS.lock().push(Handler { function, argument, process: own_process() });
+}
+
+/// Whether `function` is the destructor of `std::ios_base::Init`. The last call of that flushes `std::cout`, so a plug-in
+/// must not count as a user of the streams.
+fn releases_iostreams(function: usize) -> bool {
+    let modules = interpose::loaded_modules();
+    let is_owner = |module: &&Module| module.name().starts_with(b"libstdc++.so") && module.range().contains(&function);
+    modules.iter().find(is_owner).and_then(|module| module.find(b"_ZNSt8ios_base4InitD1Ev")) == Some(function)
 }
 
 /// Runs the handlers, newest first. Skips those of plug-ins that were unloaded.

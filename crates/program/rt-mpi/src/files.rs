@@ -1,4 +1,4 @@
-//! Lists the files that the rank of an order trace uses ([`relive_trace::mpi::files`]).
+//! Lists the files that a rank uses, if its trace holds the order ([`relive_trace::mpi::files`]).
 //!
 //! A signal handler may open a file, so nothing here takes a lock or allocates.
 
@@ -107,4 +107,9 @@ pub(super) fn note(fd: i32, path: usize, flags: u32) {
         syscall::write(fd, &entry[..HEAD_BYTES + length]);
         syscall::close(fd);
     }
+}
+
+/// Called before `MPI_File_open`. Whether the job has written the file shows in its state at the end.
+pub(super) fn note_opened_by_library(path: usize) {
+    note(AT_FDCWD, path, syscall::O_RDWR | O_CREAT);
 }

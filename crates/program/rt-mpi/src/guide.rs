@@ -6,8 +6,11 @@
 //!
 //! Events of the families libc, atomic and MPI exist in both kinds, so an interceptor says which ones count:
 //! [`gate::imposed::announce`]. A process with one thread needs no guide, unless the order trace has values that it observed.
+//!
+//! A self-contained trace that holds the order marks the events that count in its MPI log, from the process's first
+//! thread or observed value on. The launcher removes the others before it derives a trace.
 
-use super::{Role, divergence, lifecycle, role};
+use super::{Role, divergence, holds_order, library, lifecycle, log, per_thread, records_order, role};
 use core::cell::Cell;
 use core::sync::atomic::Ordering;
 use relive_order::kind::Family;
@@ -21,7 +24,9 @@ use relive_rt::scheduler::outside;
 use relive_rt::state::thread::{self, Thread};
 use relive_rt::state::{control, slow_path};
 use relive_sys::abi::tls;
+use relive_trace::control::rank::option;
 use relive_trace::control::{TurnSlot, cause, flag, turn as state};
+use relive_trace::mpi::entry::Entry;
 use relive_trace::record::Record;
 
 /// One thread's position in the order trace.
@@ -35,8 +40,6 @@ pub(crate) struct Guide {
     /// The timestamp of the next event; `u64::MAX` after the last.
     next_time: Cell<u64>,
     hash: Cell<CheckHash>,
-    /// The next event counts, whatever its family.
-    is_announced: Cell<bool>,
     /// Calls of `pthread_once` since the last event that counted.
     once_calls: Cell<u64>,
 }
@@ -73,10 +76,21 @@ impl Guide {
     }
 }
 
+/// Whether the calling thread's events are guided or marked at present.
+#[inline]
+fn is_counting() -> bool {
+    tls::get::<{ tls::SLOW_PATH }>() & slow_path::GUIDED != 0
+}
+
+/// Whether this recording marks the events that count. That takes each event off its fast path.
+fn marks_events() -> bool {
+    role() == Role::RecordContained && records_order() && !library::has_option(option::LACKS_THREAD_ORDER)
+}
+
 /// The calling thread's guide, if it has one.
 #[inline]
 fn guide() -> Option<&'static Guide> {
-    if tls::get::<{ tls::SLOW_PATH }>() & slow_path::GUIDED == 0 {
+    if !is_counting() {
         return None;
     }
     super::STATE.of(thread::current_if_known()?).guide.get()
@@ -87,12 +101,23 @@ pub(super) fn begin_process() {
     if let Some(thread) = thread::current_if_known() {
         prepare_thread(thread);
         thread_starts();
+        if holds_order() {
+            slow_path::clear(slow_path::GUIDED);
+        }
+    }
+}
+
+/// Called before the calling thread creates a thread or observes a value. From then on its events count.
+pub(super) fn order_begins() {
+    let Some(thread) = thread::current_if_known().filter(|_| holds_order()) else { return };
+    if marks_events() || super::STATE.of(thread).guide.get().is_some() {
+        slow_path::raise(slow_path::GUIDED);
     }
 }
 
 /// Runs `work`, whose events the order trace lacks.
 pub(super) fn unguided<R>(work: impl FnOnce() -> R) -> R {
-    if guide().is_none() {
+    if !is_counting() {
         return work();
     }
     slow_path::clear(slow_path::GUIDED);
@@ -130,11 +155,16 @@ pub(super) fn complete(kind: Kind) {
 /// too.
 #[cold]
 pub(super) fn recorded(kind: Kind) {
-    let Some(guide) = guide() else { return };
+    let Some(thread) = thread::current_if_known() else { return };
     let is_ambiguous = matches!(kind.family(), Family::Libc | Family::Atomic | Family::Mpi) || kind == Kind::Deliver;
-    if guide.is_announced.take() || !is_ambiguous {
-        complete(kind);
+    if !per_thread().is_announced.take() && is_ambiguous {
+        return;
     }
+    if role() == Role::Derive {
+        return complete(kind);
+    }
+    let before = per_thread().ordered_events.replace(thread.events());
+    log::append(&Entry::Ordered(thread.events().saturating_sub(before + 1)));
 }
 
 /// A new thread gets the index that it has in the order trace.
@@ -154,7 +184,8 @@ pub(super) fn prepare_thread(thread: &Thread) {
     let recorded = plan.thread(thread.index.get());
     let is_sibling = |other| other != thread.index.get() && plan.thread(other).process == recorded.process;
     let stream = plan.stream(recorded);
-    if (0..control.thread_count).any(is_sibling) || observed::occurs_in(stream) {
+    let is_needed = (0..control.thread_count).any(is_sibling) || observed::occurs_in(stream);
+    if is_needed && !library::has_option(option::LACKS_THREAD_ORDER) {
         let guide = super::STATE.of(thread).guide.get_or_init(|| Guide {
             slot,
             jumps: Cursor::new(stream, |record| matches!(record, Record::ClockJump { .. })),
@@ -163,7 +194,6 @@ pub(super) fn prepare_thread(thread: &Thread) {
             total: recorded.events,
             next_time: Cell::new(0),
             hash: Cell::new(CheckHash(0)),
-            is_announced: Cell::new(false),
             once_calls: Cell::new(0),
         });
         guide.look_ahead(recorded.start_clock);
@@ -175,6 +205,9 @@ pub(super) fn prepare_thread(thread: &Thread) {
 
 /// Starts to guide the calling thread, which was prepared.
 pub(super) fn thread_starts() {
+    if marks_events() {
+        slow_path::raise(slow_path::GUIDED);
+    }
     if role() != Role::Derive {
         return;
     }
@@ -208,8 +241,8 @@ pub(super) fn await_turn(pc: usize) {
 /// Declares that the next event of the libc family that the calling thread records is also in the order trace.
 #[inline]
 pub(super) fn announce() {
-    if let Some(guide) = guide() {
-        guide.is_announced.set(true);
+    if is_counting() && thread::current_if_known().is_some() {
+        per_thread().is_announced.set(true);
     }
 }
 
@@ -239,6 +272,7 @@ pub(super) fn result() -> Option<i32> {
 
 /// If the calling thread has a guide: takes the next of the values that the order trace has for its next event.
 pub(super) fn take_value() -> Option<i64> {
+    order_begins();
     let guide = guide()?;
     let value = guide.find(|record| if let Record::Value(value) = record { Some(value) } else { None })?;
     guide.results.advance();
@@ -256,11 +290,13 @@ pub(super) fn count_once_call() {
 /// Whether the calling thread must leave an initialiser to another thread. `guard` is the key of a C++ guard; without
 /// one, the call is the last of `pthread_once`.
 pub(super) fn loses_initialiser(guard: Option<u64>) -> bool {
+    // A trace with inputs counts those calls since events that the guide lacks, so any initialiser passes for this one.
+    let is_any = guard.is_none() && holds_order();
     guide().is_some_and(|guide| {
         let wanted = guard.unwrap_or(guide.once_calls.get().wrapping_sub(1));
         !guide
             .results
             .all_at(guide.events.get())
-            .any(|record| matches!(record, Record::Won { key, .. } if key == wanted))
+            .any(|record| matches!(record, Record::Won { key, .. } if is_any || key == wanted))
     })
 }

@@ -5,7 +5,7 @@
 //! those that the order trace has patched.
 
 use super::openmp::Atomics;
-use super::{Role, log, openmp, per_thread, role, values};
+use super::{Role, holds_order, log, openmp, per_thread, records_order, role, values};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -211,7 +211,7 @@ unsafe extern "C" fn after(saved: *mut SavedRegisters) {
 /// A loop that waits for another thread may read the counter more or less often in a replay. The log skips the values
 /// that are left over, and a further read goes on from the last logged value.
 fn logged_counter(real: u64) -> u64 {
-    if role() == Role::RecordOrder {
+    if records_order() {
         log::append(&Entry::Number { series: CYCLES, value: real as i64 });
         return real;
     }
@@ -224,7 +224,9 @@ fn logged_counter(real: u64) -> u64 {
 /// The value that a self-contained recording stores for the instruction at `pc`, whose real result is `real`.
 #[inline]
 pub(crate) fn guided_counter(real: u64, pc: impl FnOnce() -> Option<usize>) -> u64 {
-    let is_logged =
-        role() == Role::Derive && values::is_logged() && pc().is_some_and(|pc| LOGGED_READS.lock().contains(&pc));
+    // LLVM's OpenMP runtime reads the counter while it waits.
+    let is_in_log = |pc| if holds_order() { !openmp::is_in_llvm(pc) } else { LOGGED_READS.lock().contains(&pc) };
+    let has_log = role() == Role::Derive || role() == Role::RecordContained && holds_order();
+    let is_logged = has_log && values::is_logged() && pc().is_some_and(is_in_log);
     if is_logged { logged_counter(real) } else { real }
 }

@@ -10,8 +10,10 @@
 
 use super::library::{self, Library};
 use super::target::Target;
-use super::{Role, call, callbacks, divergence, guide, instructions, is_hybrid_format, openmp, role, values};
-use crate::processors;
+use super::{
+    Role, call, callbacks, divergence, guide, holds_order, instructions, is_hybrid_format, openmp, role, values,
+};
+use crate::{plug_ins, processors};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -21,7 +23,7 @@ use core::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 use relive_mpi_table::Family;
 use relive_rt::gate::boundary;
 use relive_rt::state::opaque;
-use relive_sys::image::loaded::{Module, Modules, Symbol};
+use relive_sys::image::loaded::{Module, Modules, Segment, Symbol};
 use relive_sys::image::real_symbol::next_symbol;
 use relive_sys::interpose::stubs::{self, Entered};
 use relive_sys::linux::signal::is_own_code;
@@ -103,15 +105,23 @@ struct KnownModule {
     /// Distinguishes it from another module that is loaded at the same address later.
     name_hash: u32,
     belongs_to_library: bool,
+    /// The library has loaded it.
+    is_plug_in: bool,
+    /// If its data differs in a replay: its program headers for [`shown_segments`].
+    segments_without_data: Option<&'static [Segment]>,
     is_fortran_binding: bool,
+    pool: Option<Pool>,
 }
 
 struct Known {
     modules: Option<Modules>,
     seen: Vec<KnownModule>,
+    /// The addresses of the modules that were there when the library last began to load some. libc has loaded those that
+    /// are not yet seen, and does so in a replay too.
+    before_plug_ins: Vec<usize>,
 }
 
-static KNOWN: Lock<Known> = Lock::new(Known { modules: None, seen: Vec::new() });
+static KNOWN: Lock<Known> = Lock::new(Known { modules: None, seen: Vec::new(), before_plug_ins: Vec::new() });
 
 pub(super) fn start() {
     stubs::handle_by(dispatch);
@@ -135,6 +145,45 @@ fn any_seen(address: usize, wanted: impl Fn(&KnownModule) -> bool) -> bool {
 /// Whether `address` lies in the MPI library, or in a module that belongs to it.
 pub(super) fn is_library(address: usize) -> bool {
     any_seen(address, |seen| seen.belongs_to_library)
+}
+
+/// Called before the library loads modules.
+pub(super) fn note_modules_before_plug_ins() {
+    let starts = loaded_modules().iter().map(|module| module.range().start).collect();
+    KNOWN.lock().before_plug_ins = starts;
+}
+
+/// Whether the library has loaded `module`.
+pub(super) fn is_plug_in(module: &Module) -> bool {
+    any_seen(module.range().start, |seen| seen.is_plug_in)
+}
+
+/// What `dl_iterate_phdr` shows the program of the module at `address`, if that is the library's.
+pub(super) fn shown_segments(address: usize) -> Option<&'static [Segment]> {
+    let known = KNOWN.lock();
+    let seen = known.seen.iter().find(|seen| seen.range.contains(&address))?;
+    if seen.is_plug_in { Some(&[]) } else { seen.segments_without_data }
+}
+
+/// A library whose threads compute for the program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pool {
+    OpenMp,
+    OpenBlas,
+}
+
+impl Pool {
+    fn of(module: &Module) -> Option<Self> {
+        if openmp::is_runtime(module.name()) {
+            return Some(Self::OpenMp);
+        }
+        relive_mpi_table::is_openblas(module.name()).then_some(Self::OpenBlas)
+    }
+
+    /// The one in which `address` lies.
+    pub(super) fn at(address: usize) -> Option<Self> {
+        KNOWN.lock().seen.iter().find(|seen| seen.range.contains(&address))?.pool
+    }
 }
 
 /// Whether `address` lies in Open MPI's Fortran binding.
@@ -163,7 +212,7 @@ pub(super) fn modules_changed() {
         return;
     }
     let is_opaque = opaque::is_on();
-    let fresh = KNOWN.lock().update(&all);
+    let fresh = KNOWN.lock().update(&all, is_opaque);
     let mut stubs = BTreeMap::new();
     for module in &fresh {
         if is_opaque {
@@ -171,6 +220,9 @@ pub(super) fn modules_changed() {
         } else if let Some(library) = detect(module, &all) {
             intercept_library(module, library, &mut stubs);
             give_to_library(module, &all);
+        }
+        if plug_ins::are_hidden() && has_data_of_library(module) {
+            hide_data(module);
         }
         if values::may_define(module.name()) {
             intercept_values(module, &mut stubs);
@@ -187,7 +239,7 @@ pub(super) fn modules_changed() {
     if !is_opaque && values::applies() && is_hybrid_format() {
         let own = fresh.iter().filter(|module| is_of_program(module));
         let (runtimes, others): (Vec<_>, _) = own.partition(|module| openmp::is_runtime(module.name()));
-        if !runtimes.is_empty() && !openmp::has_runtime() {
+        if !runtimes.is_empty() && !openmp::has_runtime() && !holds_order() {
             openmp::note_early_libraries(&fresh, &all);
         }
         for runtime in runtimes {
@@ -197,9 +249,11 @@ pub(super) fn modules_changed() {
         let (pools, others): (Vec<_>, _) =
             others.into_iter().partition(|module| relive_mpi_table::is_openblas(module.name()));
         for pool in pools {
-            openmp::hide_openblas(pool, &all);
+            openmp::hide_openblas(pool);
         }
-        instructions::patch(others);
+        if !holds_order() {
+            instructions::patch(others);
+        }
     }
     if stubs.is_empty() && wrappers.is_empty() {
         return;
@@ -214,7 +268,7 @@ pub(super) fn modules_changed() {
 
 impl Known {
     /// Forgets the modules that are gone, and returns those that are new.
-    fn update(&mut self, all: &[Module]) -> Vec<Module> {
+    fn update(&mut self, all: &[Module], are_plug_ins: bool) -> Vec<Module> {
         let key = |module: &Module| (module.range().start, relive_mpi_table::id_of(module.name()));
         let keys: Vec<_> = all.iter().map(key).collect();
         self.seen.retain(|seen| keys.contains(&(seen.range.start, seen.name_hash)));
@@ -225,6 +279,9 @@ impl Known {
             range: module.range(),
             name_hash: key(module).1,
             belongs_to_library: false,
+            is_plug_in: are_plug_ins && !self.before_plug_ins.contains(&module.range().start),
+            segments_without_data: None,
+            pool: Pool::of(module),
             is_fortran_binding: module.name().starts_with(b"libmpi_mpifh"),
         }));
         fresh
@@ -304,11 +361,24 @@ fn intercept_values(module: &Module, stubs: &mut BTreeMap<usize, usize>) {
     unsafe { module.replace_symbols(replacement) };
 }
 
+/// Whether the library leaves pointers in the data of `module`, although that is not its own.
+fn has_data_of_library(module: &Module) -> bool {
+    is_own_code(module.range().start) || [&b"ld-linux"[..], b"libc.so"].iter().any(|it| module.name().starts_with(it))
+}
+
+fn hide_data(module: &Module) {
+    let mut known = KNOWN.lock();
+    if let Some(seen) = known.seen.iter_mut().find(|seen| seen.range == module.range() && !seen.is_plug_in) {
+        seen.segments_without_data.get_or_insert_with(|| module.segments_without_data().collect::<Vec<_>>().leak());
+    }
+}
+
 /// Marks `module` and all that it needs as the library's, and makes their destructors opaque.
 pub(super) fn give_to_library(module: &Module, all: &[Module]) {
     if is_shared_with_programs(module) {
         return;
     }
+    hide_data(module);
     let mark = |seen: &mut KnownModule| !core::mem::replace(&mut seen.belongs_to_library, true);
     if !KNOWN.lock().seen.iter_mut().find(|seen| seen.range == module.range()).is_some_and(mark) {
         return;

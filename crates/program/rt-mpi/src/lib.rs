@@ -11,9 +11,11 @@
 //! | derive a self-contained trace | followed | stored | yes |
 //! | replay a self-contained trace | | restored | no |
 //!
+//! The default trace is self-contained, and also *holds the order*: a trace can be derived from it as from an order trace.
+//!
 //! `rank` is what the rest of the runtime sees.
 //! Reading order: `interpose` (how calls get here), `call` (what every call does), `log`, then one family such as
-//! `receive`. `contained` stores and restores results. `guide` orders the threads while a trace is derived.
+//! `receive`. `contained` stores and restores results, except `gaps`. `guide` orders the threads while a trace is derived.
 //! `openmp` and `instructions` add what hybrid programs need to an order trace.
 #![cfg_attr(not(test), no_std)]
 
@@ -30,6 +32,7 @@ mod datatype;
 mod divergence;
 mod exit_handlers;
 mod files;
+mod gaps;
 mod guide;
 mod hwloc;
 mod instructions;
@@ -42,6 +45,7 @@ mod logged;
 mod openmp;
 mod outputs;
 mod pending;
+mod plug_ins;
 mod posting;
 mod printed;
 mod probe;
@@ -66,6 +70,8 @@ use relive_rt::gate::observer::Interest;
 use relive_rt::gate::steering::Hooks;
 use relive_rt::state::control::{self, Mode};
 use relive_rt::state::thread::{self, Local, Thread};
+use relive_sys::linux::constants::neg_errno;
+use relive_sys::linux::syscall;
 use relive_trace::control::rank::option;
 use relive_trace::control::{TurnSlot, flag};
 
@@ -113,6 +119,26 @@ fn role() -> Role {
     unsafe { core::mem::transmute::<u8, Role>(ROLE.load(Ordering::Relaxed)) }
 }
 
+/// Whether the trace that is written, followed or replayed has the inputs, and also what an order trace has.
+#[inline]
+fn holds_order() -> bool {
+    library::has_option(option::HOLDS_ORDER)
+}
+
+/// Whether this recording writes all that a replay on the real library needs.
+#[inline]
+fn records_order() -> bool {
+    role() == Role::RecordOrder || role() == Role::RecordContained && holds_order()
+}
+
+/// Creates one of [`relive_trace::mpi::marks`] in the trace. Returns whether it exists.
+fn mark_trace(name: &str) -> bool {
+    let control = control::control_block();
+    let path = [&control.folder[..control.folder_len as usize], b"/", name.as_bytes(), b"\0"].concat();
+    let opened = syscall::open(&path, syscall::O_WRONLY | syscall::O_CREATE_NEW);
+    u32::try_from(opened).map(syscall::close).is_ok() || opened == neg_errno::EEXIST
+}
+
 /// Starts to intercept MPI, if the session is a rank of a job. The preloaded library calls it from its constructor,
 /// before any other constructor runs.
 fn start(hooks: &'static Hooks) {
@@ -144,6 +170,7 @@ fn start(hooks: &'static Hooks) {
     let orders_all = job_has_feature(control::quirks().orders_fewer_openmp_atomics, option::BEFORE_ALL_OPENMP_ATOMICS);
     ORDERS_ALL_ATOMICS.store(orders_all, Ordering::Relaxed);
     processors::start();
+    openmp::unordered::start();
     interpose::start();
 }
 
@@ -181,10 +208,21 @@ fn is_loading() -> bool {
 
 /// Called before the program creates a thread. If a constructor inside `dlopen` does so, the new modules must be
 /// intercepted before that thread runs their code.
-fn before_thread() {
+fn before_thread(pc: usize) {
     if is_hybrid_format() && is_loading() {
+        plug_ins::show();
         interpose::modules_changed();
     }
+    if role() == Role::RecordContained
+        && holds_order()
+        && let Some(pool) = interpose::Pool::at(pc)
+    {
+        control::control_block().rank.starts_pool.store(1, Ordering::Release);
+        if pool == interpose::Pool::OpenBlas {
+            openmp::unordered::openblas_starts();
+        }
+    }
+    guide::order_begins();
 }
 
 /// Gives the only thread of a fork child a log of its own.
@@ -213,6 +251,13 @@ pub(crate) unsafe fn forked(thread: &Thread) {
 struct PerThread {
     log: OnceCell<log::Log>,
     guide: OnceCell<guide::Guide>,
+    /// The next event is one that an order trace has too, whatever its family.
+    is_announced: Cell<bool>,
+    /// In a recording that holds the order: the number of the thread's events up to its last ordered one.
+    ordered_events: Cell<u64>,
+    members: Cell<gaps::Cache>,
+    /// Reused for a part of a payload that is not contiguous.
+    chunk: Cell<Vec<u8>>,
     stack: library::Stack,
     layouts: RefCell<datatype::Cache>,
     stored_types: RefCell<regions::StoredTypes>,

@@ -36,7 +36,7 @@ helpers! {
     TypeExtent = "Type_get_extent", TypeFree = "Type_free", TypeFromFortran = "Type_f2c", TypeSize = "Type_size_x",
     TypeTrueExtent = "Type_get_true_extent", Version = "Get_library_version", Wait = "Wait", Waitall = "Waitall",
     CommGroup = "Comm_group", GroupFree = "Group_free", GroupTranslate = "Group_translate_ranks",
-    TypeName = "Type_get_name",
+    TypeName = "Type_get_name", GetElementsLarge = "Get_elements_x", SharedQuery = "Win_shared_query",
 }
 
 /// The MPI library of this process.

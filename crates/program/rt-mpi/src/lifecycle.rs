@@ -19,7 +19,7 @@ use relive_rt::state::{self, control, opaque, thread};
 use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::CLOCK_GETTIME;
 use relive_trace::control::rank::option;
-use relive_trace::control::turn;
+use relive_trace::control::{flag, turn};
 use relive_trace::mpi::entry::{BYTES_MAX, Entry};
 use relive_trace::mpi::plan::Prepared;
 
@@ -50,7 +50,11 @@ pub(super) fn keeping_libc_state<R: Default>(mut call: impl FnMut() -> R) -> R {
 /// Called before the program initialises MPI, in every role.
 #[cold]
 pub(super) fn before_init() {
-    scheduler::before_library_threads(thread::current());
+    if !crate::holds_order() || control::has_flag(flag::GUIDED) {
+        scheduler::before_library_threads(thread::current());
+    } else if role().stores() {
+        scheduler::before_native_threads();
+    }
     hwloc::initialise();
 }
 

@@ -7,7 +7,7 @@ mod sizes;
 mod windows;
 
 use super::call::Call;
-use super::library::{Helper, out};
+use super::library::{Helper, Library, out};
 use super::receive::{OF_REPLACE, OF_SENDRECV};
 use super::{Role, posting, role};
 use alloc::vec::Vec;
@@ -259,8 +259,7 @@ unsafe fn describe_communicator(call: &Call<'_>) {
 }
 
 /// The rank in `MPI_COMM_WORLD` of each member. `None` for `MPI_COMM_NULL` and for an intercommunicator.
-unsafe fn world_ranks(call: &Call<'_>, communicator: usize) -> Option<Vec<i32>> {
-    let library = call.library;
+pub(super) unsafe fn world_ranks(library: &Library, communicator: usize) -> Option<Vec<i32>> {
     // SAFETY: the handles are valid, and both arrays have one element for each member.
     unsafe {
         if communicator == library.comm_null
@@ -293,7 +292,7 @@ pub(super) fn regroups(name: &str) -> bool {
 pub(super) unsafe fn new_members(call: &Call<'_>) -> Vec<u8> {
     let Some(&Output::Handle(at)) = call.target.entry.function.outputs.first() else { return Vec::new() };
     // SAFETY: the call has stored a valid handle there.
-    let members = unsafe { world_ranks(call, call.library.read_handle(call.word(at))) };
+    let members = unsafe { world_ranks(call.library, call.library.read_handle(call.word(at))) };
     members.iter().flatten().flat_map(|rank| rank.to_le_bytes()).collect()
 }
 

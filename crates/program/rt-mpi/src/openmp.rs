@@ -12,7 +12,9 @@ mod order;
 pub(super) mod unordered;
 
 use super::instructions::Pending;
-use super::{Role, divergence, interpose, known_state, orders_all_atomics, per_thread, role};
+use super::{
+    Role, divergence, holds_order, interpose, known_state, orders_all_atomics, per_thread, records_order, role,
+};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use core::cell::{Cell, OnceCell};
@@ -155,7 +157,7 @@ pub(super) fn intercept(module: &Module, replaced: &mut BTreeMap<usize, usize>) 
     let mut real_by_name = BTreeMap::new();
     let replacement = |symbol: &Symbol| {
         let function = Function::named(symbol.name.to_str().ok()?)?;
-        if matches!(function, Function::Unlock(_)) && !logs_locks() {
+        if matches!(function, Function::Unlock(_)) && !logs_locks() && !holds_order() {
             return None;
         }
         // SAFETY: the module is loaded and relocated.
@@ -168,7 +170,11 @@ pub(super) fn intercept(module: &Module, replaced: &mut BTreeMap<usize, usize>) 
     // SAFETY: these are the functions that the references would have without relive. The runtime's calls of its own
     // entry points are no operations.
     unsafe { module.rebind(|name, _| real_by_name.get(name).copied()) };
-    hide_waits(module);
+    if holds_order() {
+        leave_waits_unguided(module);
+    } else {
+        hide_waits(module);
+    }
     if runtime.is_llvm {
         let Range { start, end } = module.range();
         LLVM[0].store(start, Ordering::Relaxed);
@@ -187,26 +193,34 @@ fn hide_waits(module: &Module) {
     unsafe { module.rebind(|name, _| is_wait(name).then(|| next_default_symbol(name))) };
 }
 
-/// Leaves the thread pool of `OpenBLAS` out of an order trace. A derived trace has its locks, which the race detector
-/// needs, but the guide must not count them.
-pub(super) fn hide_openblas(module: &Module, all: &[Module]) {
+/// A self-contained trace has the locks of a thread pool, which the race detector needs, but the guide must not count
+/// them.
+fn leave_waits_unguided(module: &Module) {
+    let all = interpose::loaded_modules();
+    let own = all.iter().find(|other| other.range().contains(&wrappers::address(0)));
+    let unguided = |name: &CStr| interpose::bind(interpose::Binding::Unguided(own?.find(name.to_bytes())?));
+    // SAFETY: each stub calls the interceptor that it replaces.
+    unsafe { module.rebind(|name, _| if is_wait(name) { unguided(name) } else { None }) };
+}
+
+/// Leaves the thread pool of `OpenBLAS` out of the order.
+pub(super) fn hide_openblas(module: &Module) {
     if role().is_contained() {
-        let own = all.iter().find(|other| other.range().contains(&wrappers::address(0)));
-        let unguided = |name: &CStr| interpose::bind(interpose::Binding::Unguided(own?.find(name.to_bytes())?));
-        // SAFETY: each stub calls the interceptor that it replaces.
-        return unsafe { module.rebind(|name, _| if is_wait(name) { unguided(name) } else { None }) };
+        leave_waits_unguided(module);
+    } else {
+        hide_waits(module);
     }
-    hide_waits(module);
     // The log's entry makes a derived trace serial.
-    if role() == Role::RecordOrder && thread::current_if_known().is_some() {
+    if records_order() && thread::current_if_known().is_some() {
         order();
     }
 }
 
-/// Whether locks go into an event log. A derived trace has no wrappers for the unlocks, and its replay can add none.
+/// Whether locks go into an event log. A trace that is derived from an order trace has no wrappers for the unlocks, and
+/// its replay can add none.
 #[inline]
 fn logs_locks() -> bool {
-    event_log::is_on() && role() == Role::ReplayOrder
+    event_log::is_on() && (role() == Role::ReplayOrder || role() == Role::ReplayContained && holds_order())
 }
 
 #[inline]

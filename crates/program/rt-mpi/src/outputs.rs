@@ -1,6 +1,7 @@
 //! Finds the memory that a call wrote, by the [`Output`]s in its row of the table.
 
 use super::call::Call;
+use super::gaps::Route;
 use super::library::Helper;
 use super::{buffers, interpose, role};
 use alloc::vec::Vec;
@@ -50,8 +51,8 @@ pub(super) unsafe fn after(call: &mut Call<'_>, error: i32, before: &[usize]) {
         unsafe {
             match output {
                 Output::Buffer(buffer) if has_buffers => {
-                    let mut spans = Vec::new();
-                    buffers::each_span(call, buffer, &mut |span| spans.push(span));
+                    let (mut spans, route) = (Vec::new(), Route::of_collective(call));
+                    buffers::each_span(call, buffer, &mut |span| spans.push(span.on(route.clone())));
                     // The log does not count a local call, so it has no checksum for one either.
                     let is_counted = call.target.is_counted;
                     for span in spans {

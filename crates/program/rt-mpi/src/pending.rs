@@ -6,7 +6,7 @@
 
 use crate::call::Call;
 use crate::library::{Helper, Library, out};
-use crate::{Role, posting, receive, requests, role};
+use crate::{posting, receive, requests};
 use alloc::vec::Vec;
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use relive_mpi_table::{Class, Form, Scope, Start};
@@ -24,7 +24,7 @@ pub(super) fn forbid_queries() {
 /// Whether the trace lacks the match of a pending receive, and needs it.
 #[inline]
 pub(super) fn has_any() -> bool {
-    requests::has_unresolved() && role() == Role::RecordOrder
+    requests::has_unresolved() && crate::records_order()
 }
 
 /// Logs the matches that are known by now. `own` has the requests of the present call, which no other thread can free.

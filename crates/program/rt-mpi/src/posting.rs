@@ -6,16 +6,21 @@
 //! own synchronisation orders its MPI calls, and nothing is done here.
 
 use super::call::Call;
-use super::{Role, guide, per_thread, role};
-use core::sync::atomic::{AtomicBool, Ordering};
+use super::{Role, guide, holds_order, lifecycle, log, per_thread, role};
+use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use relive_order::Kind;
 use relive_rt::gate::{imposed, record, replay};
+use relive_rt::scheduler::outside;
 use relive_rt::state::object_clock::{Internal, internal};
-use relive_rt::state::thread;
+use relive_rt::state::{self, thread};
+use relive_sys::linux::syscall;
 use relive_sys::sync::lock::Lock;
 use relive_trace::control::turn;
+use relive_trace::mpi::entry::Entry;
 
 static POSTS: Lock<()> = Lock::new(());
+/// Futex. With a trace that holds the order: the number of posts so far.
+static POSTED: AtomicU32 = AtomicU32::new(0);
 static IS_MULTIPLE: AtomicBool = AtomicBool::new(false);
 
 /// The library provides `MPI_THREAD_MULTIPLE`.
@@ -48,10 +53,31 @@ fn while_posting<R>(post: impl FnOnce() -> R) -> R {
 }
 
 fn record_event() {
-    // A self-contained replay does not post anything.
+    // A self-contained replay does not post anything, so such a trace has no event here.
     if role() == Role::RecordOrder {
         record::shared_no_signals(&internal(Internal::Mpi).clock, Kind::Mpi);
+    } else if holds_order() {
+        log::append(&Entry::Posted(POSTED.fetch_add(1, Ordering::AcqRel)));
     }
+}
+
+/// Waits until as many posts have been made as before this one in the recording.
+fn await_number(call: &Call<'_>) {
+    const POLL_MS: u32 = 100;
+    let wanted = |entry| if let Entry::Posted(number) = entry { Some(number) } else { None };
+    // The recording has ended before this post.
+    let Some(number) = log::take(&call.target.entry, call.pc, wanted) else { lifecycle::park(call.pc) };
+    call.show_state(turn::IN_MPI);
+    outside::run(|| {
+        loop {
+            let made = POSTED.load(Ordering::Acquire);
+            if made == number {
+                return;
+            }
+            syscall::futex_wait(&POSTED, made, Some(POLL_MS));
+            state::log::exit_if_orphaned();
+        }
+    });
 }
 
 /// Runs `post` at its position in the order of this rank's posts.
@@ -62,12 +88,17 @@ pub(super) fn in_order<R>(call: &mut Call<'_>, post: impl FnOnce(&mut Call<'_>) 
     }
     match role() {
         Role::ReplayOrder => replay::enter(Kind::Mpi, call.pc),
+        Role::Derive if holds_order() => await_number(call),
         Role::Derive => imposed::wait(call.pc),
         _ => {}
     }
     let _held = POSTS.lock();
     match role() {
         Role::ReplayOrder => replay::leave(Kind::Mpi, &[internal(Internal::Mpi)], false),
+        Role::Derive if holds_order() => {
+            POSTED.fetch_add(1, Ordering::AcqRel);
+            syscall::futex_wake(&POSTED, i32::MAX as u32);
+        }
         Role::Derive => guide::complete(Kind::Mpi),
         _ => record_event(),
     }

@@ -4,6 +4,7 @@
 //! a blocking probe for the recorded source and tag.
 
 use super::call::Call;
+use super::gaps::{self, Members};
 use super::library::{self, Helper, Status, out};
 use super::receive::Pattern;
 use super::{pending, posting, role};
@@ -98,6 +99,12 @@ pub(super) unsafe fn probe(call: &mut Call<'_>, form: Form) -> i32 {
         };
         if error == 0 {
             pattern.matched(call.library, status, u64::MAX);
+            if let Some(message) = message
+                && gaps::are_left()
+                && let Some(members) = Members::of(call.library, pattern.communicator)
+            {
+                gaps::note_message(call.library.read_handle(message), members);
+            }
         }
         error
     }

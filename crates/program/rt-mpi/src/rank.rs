@@ -1,6 +1,8 @@
 //! The crate's whole interface: what the runtime and its interceptors ask of an MPI rank, and what they tell it.
 
-use super::{Role, contained, exit_handlers, guide, instructions, interpose, lifecycle, printed, role, values};
+use super::{
+    Role, contained, exit_handlers, guide, instructions, interpose, lifecycle, plug_ins, printed, role, values,
+};
 use alloc::vec::Vec;
 use relive_order::Kind;
 use relive_rt::gate::imposed::Attempt;
@@ -8,7 +10,7 @@ use relive_rt::gate::observer::Observer;
 use relive_rt::gate::operation::Action;
 use relive_rt::gate::steering::{Hooks, Steering};
 use relive_rt::state::thread::Thread;
-use relive_sys::image::loaded::Module;
+use relive_sys::image::loaded::{Module, Segment};
 
 /// Steers and observes the process if it is an MPI rank.
 #[derive(Debug)]
@@ -39,8 +41,8 @@ impl Steering for Rank {
         unsafe { crate::forked(thread) };
     }
 
-    fn before_thread(&self) {
-        crate::before_thread();
+    fn before_thread(&self, pc: usize) {
+        crate::before_thread(pc);
     }
 
     fn index_of_child(&self, parent: u32, child_number: u32) -> Option<u32> {
@@ -115,7 +117,7 @@ impl Steering for Rank {
 
     #[inline(always)]
     fn uses_file(&self, fd: i32, path: usize, flags: u32) {
-        if role() == Role::RecordOrder {
+        if crate::records_order() {
             crate::files::note(fd, path, flags);
         }
     }
@@ -136,12 +138,22 @@ impl Steering for Rank {
         interpose::loaded_modules()
     }
 
+    fn hides_modules(&self) -> bool {
+        plug_ins::are_hidden()
+    }
+
+    fn shown_segments(&self, address: usize) -> Option<&'static [Segment]> {
+        interpose::shown_segments(address)
+    }
+
     fn loading_begins(&self) {
         values::set_loading(true);
+        plug_ins::loading_begins();
     }
 
     fn loading_ends(&self) {
         values::set_loading(false);
+        plug_ins::loading_ends();
         interpose::modules_changed();
     }
 

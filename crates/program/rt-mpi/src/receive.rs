@@ -8,6 +8,7 @@ use super::call::Call;
 use super::library::{self, Helper, Library, Status, out};
 use super::requests::{self, Operation, Request};
 use super::{chaos, divergence, lifecycle, log, posting, request_calls, role};
+use crate::gaps::{self, Route};
 use crate::{choices, late_receive, pending};
 use relive_mpi_table::{Argument, Form};
 use relive_rt::state::thread;
@@ -228,7 +229,7 @@ pub(super) unsafe fn blocking(
         }
         pattern.matched(call.library, status, u64::MAX);
         if call.library.envelope(status).is_some() {
-            Span::of(call, at[0], at[1], at[2]).received(call, status, error);
+            Span::of(call, at[0], at[1], at[2]).on(Route::through(call, at[5], 0)).received(call, status, error);
         }
         error
     }
@@ -263,7 +264,7 @@ unsafe fn create(call: &mut Call<'_>, is_persistent: bool) -> i32 {
         if error != 0 {
             return error;
         }
-        receive.span = Span::of(call, 0, 1, 2);
+        receive.span = Span::of(call, 0, 1, 2).on(Route::through(call, 5, 0));
         if is_persistent && role().follows() {
             library.call(Helper::TypeContiguous, [1, call.word(2), out(&mut receive.datatype)]);
             library.call(Helper::TypeCommit, [out(&mut receive.datatype)]);
@@ -279,13 +280,15 @@ pub(super) unsafe fn matched(call: &mut Call<'_>, form: Form) -> i32 {
     // SAFETY: the arguments are those of these functions.
     unsafe {
         let status = (form == Form::Blocking).then(|| call.status(4, &mut own));
+        let message = (gaps::are_left() && call.word(3) != 0).then(|| call.library.read_handle(call.word(3)));
+        let route = message.and_then(gaps::take_message).map(Route::among);
         let error = call.real();
         match status {
             Some(status) if call.library.envelope(status).is_some() => {
-                Span::of(call, 0, 1, 2).received(call, status, error);
+                Span::of(call, 0, 1, 2).on(route).received(call, status, error);
             }
             None if error == 0 => {
-                let request = Request::new(Operation::Matched(Span::of(call, 0, 1, 2)), false);
+                let request = Request::new(Operation::Matched(Span::of(call, 0, 1, 2).on(route)), false);
                 request_calls::created(call, 4, request);
             }
             _ => {}

@@ -27,7 +27,7 @@ pub(super) fn substitute_of(handle: usize) -> Option<usize> {
 /// Marks a request as inactive when it completes or is freed.
 #[inline]
 pub(super) fn deactivate(request: &mut Request) {
-    (request.is_active, request.is_cancelling) = (false, false);
+    (request.is_active, request.is_cancelling, request.is_delivered) = (false, false, false);
     if request.substitute.take().is_some() {
         SUBSTITUTES.fetch_sub(1, Ordering::Relaxed);
     }

@@ -26,11 +26,14 @@ pub(super) enum Operation {
 
 /// A request that the program holds.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "a request can have each combination")]
 pub(super) struct Request {
     pub(super) operation: Operation,
     pub(super) is_persistent: bool,
     pub(super) is_active: bool,
     pub(super) is_cancelling: bool,
+    /// `MPI_Request_get_status` has found it complete, and so has stored its buffers.
+    pub(super) is_delivered: bool,
     /// In a replay, the receive that was posted in place of starting this persistent one, whose source is fixed.
     pub(super) substitute: Option<usize>,
     /// Its position in the order of posts.
@@ -40,7 +43,15 @@ pub(super) struct Request {
 impl Request {
     #[inline]
     pub(super) fn new(operation: Operation, is_persistent: bool) -> Self {
-        Self { operation, is_persistent, is_active: !is_persistent, is_cancelling: false, substitute: None, posted: 0 }
+        Self {
+            operation,
+            is_persistent,
+            is_active: !is_persistent,
+            is_cancelling: false,
+            is_delivered: false,
+            substitute: None,
+            posted: 0,
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use super::call::{self, Call};
 use super::library::{self, Helper, out};
 use super::receive::{self, OF_REPLACE, Pattern, Positions};
 use super::requests::{Operation, Request};
-use super::{Role, pending, posting, request_calls, role};
+use super::{pending, posting, records_order, request_calls};
 use alloc::vec;
 use alloc::vec::Vec;
 use relive_mpi_table::Form;
@@ -47,7 +47,7 @@ pub(super) unsafe fn exchange(call: &mut Call<'_>, form: Form, at: Positions) ->
     unsafe {
         if form == Form::Blocking {
             return receive::blocking(call, at, |call, pattern| {
-                let logs_match = role() == Role::RecordOrder && pattern.is_wildcard(call.library) || pending::has_any();
+                let logs_match = records_order() && pattern.is_wildcard(call.library) || pending::has_any();
                 if logs_match || posting::is_concurrent() { in_parts(call, at, pattern) } else { call.real() }
             });
         }

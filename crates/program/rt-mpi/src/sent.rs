@@ -6,14 +6,16 @@
 use super::buffers::{self, Sample, Span};
 use super::call::Call;
 use super::divergence::{self, Described};
+use super::gaps::Route;
 use super::library::has_option;
 use super::{contained, role};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use relive_mpi_table::{Buffer, Class};
-use relive_rt::state::{control, log};
+use relive_rt::state::{control, log, thread};
 use relive_sys::sync::lock::Lock;
+use relive_trace::control::flag;
 use relive_trace::control::rank::{likely, option};
 use relive_trace::mpi::mix;
 
@@ -62,7 +64,13 @@ impl Sent {
                 buffers::each_span(call, &self.buffer, &mut |span| spans.push(span));
             }
             match call.target.entry.function.persistent_request() {
-                Some(at) => _ = PERSISTENT.lock().insert(call.library.read_handle(call.word(at)), spans),
+                Some(at) => {
+                    if matches!(call.target.class(), Class::Send { .. }) {
+                        let route = Route::through(call, 5, call.int(3));
+                        spans = spans.into_iter().map(|span| span.on(route.clone())).collect();
+                    }
+                    PERSISTENT.lock().insert(call.library.read_handle(call.word(at)), spans);
+                }
                 None => check_spans(call, call.word(self.buffer.address), &spans),
             }
         }
@@ -86,22 +94,35 @@ pub(super) unsafe fn check_requests(call: &Call<'_>) {
     if !is_checked() {
         return;
     }
-    let (count, array) = match call.target.class() {
-        Class::Start | Class::FreeRequest => (1, call.word(0)),
-        Class::StartAll => (call.int(0).max(0) as usize, call.word(1)),
-        _ => return,
+    // SAFETY: guaranteed by the caller. A call that starts requests is about to send their buffers.
+    unsafe {
+        match call.target.class() {
+            Class::Start if call.word(0) != 0 => check_spans(call, 0, &started_by(call)),
+            Class::StartAll if call.word(1) != 0 => check_spans(call, 0, &started_by(call)),
+            Class::FreeRequest if call.word(0) != 0 => {
+                PERSISTENT.lock().remove(&call.library.read_handle(call.word(0)));
+            }
+            _ => {}
+        }
+    }
+}
+
+/// In a recording, the buffers that `MPI_Start` or `MPI_Startall` sends.
+///
+/// # Safety
+/// The call's arguments must be valid.
+pub(super) unsafe fn started_by(call: &Call<'_>) -> Vec<Span> {
+    let (count, array) = if call.target.class() == Class::Start {
+        (1, call.word(0))
+    } else {
+        (call.int(0).max(0) as usize, call.word(1))
     };
     if array == 0 {
-        return;
+        return Vec::new();
     }
     // SAFETY: elements of the program's array.
     let handles = (0..count).map(|index| unsafe { call.library.read_handle(call.library.element(array, index)) });
-    if call.target.class() == Class::FreeRequest {
-        return handles.for_each(|handle| _ = PERSISTENT.lock().remove(&handle));
-    }
-    let spans: Vec<Span> = handles.filter_map(|handle| PERSISTENT.lock().get(&handle).cloned()).flatten().collect();
-    // SAFETY: the call is about to send these buffers.
-    unsafe { check_spans(call, 0, &spans) };
+    handles.filter_map(|handle| PERSISTENT.lock().get(&handle).cloned()).flatten().collect()
 }
 
 /// Called when a persistent request has been started, which may give it a new handle.
@@ -156,16 +177,27 @@ unsafe fn append(record: &mut Vec<u8>, sample: Sample, start: usize, may_be_stru
 
 #[cold]
 fn report(call: &Call<'_>, may_be_struct: bool) {
-    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
-    let described = Described(call.signature());
-    if !may_be_struct {
+    let thread = thread::current();
+    // No race has changed the data then. But the dynamic linker leaves traces of the library's plug-ins on the stack.
+    let is_determined = thread.was_always_single_threaded() || thread.serial.is_on();
+    if may_be_struct {
+        warn(call, "they are sent as MPI_BYTE or MPI_CHAR and may be padding");
+    } else if is_determined && !control::has_flag(flag::REBUILT) {
+        warn(call, "they may be uninitialised");
+    } else {
+        let described = Described(call.signature());
         divergence::diverge(likely::DATA, call.pc, format_args!("{described} sends other data than recorded"));
     }
+}
+
+/// Says once that the rank sends other bytes, and `why` that need be no divergence.
+#[cold]
+pub(super) fn warn(call: &Call<'_>, why: &str) {
+    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
     if !HAS_WARNED.swap(true, Relaxed) {
-        let rank = control::control_block().rank.number.load(Relaxed);
+        let (rank, described) = (control::control_block().rank.number.load(Relaxed), Described(call.signature()));
         log::line(format_args!(
-            "rank {rank} sends other bytes than recorded in {described}; they are sent as MPI_BYTE or MPI_CHAR and may \
-             be padding, so the replay goes on"
+            "rank {rank} sends other bytes than recorded in {described}; {why}, so the replay goes on"
         ));
     }
 }

@@ -1,12 +1,14 @@
 //! What the runtime works out about an MPI function when it intercepts it.
 
 use super::chaos;
+use super::gaps::Collective;
 use super::library::Library;
 use relive_mpi_table::{Argument, Buffer, Class, Completion, Entry, Form, Scope, Window};
 use relive_sys::interpose::stubs::Returned;
 
 /// An intercepted function of the table.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each spares a call the comparison of names")]
 pub(super) struct Target {
     pub(super) entry: Entry,
     pub(super) id: u32,
@@ -24,6 +26,12 @@ pub(super) struct Target {
     pub(super) flag: Option<Argument>,
     /// The buffer that it sends.
     pub(super) sent: Option<Buffer>,
+    /// Its buffers, if it is a collective operation whose payloads can be left out.
+    pub(super) collective: Option<Collective>,
+    /// It is `MPI_File_open`.
+    pub(super) opens_file: bool,
+    /// It frees a communicator.
+    pub(super) frees_members: bool,
 }
 
 impl Target {
@@ -46,6 +54,9 @@ impl Target {
             regroups: crate::logged::regroups(entry.function.name),
             flag: Self::flag_of(class),
             sent: entry.function.sent(),
+            collective: Collective::of(entry.function),
+            opens_file: entry.function.name == "File_open",
+            frees_members: matches!(entry.function.name, "Comm_free" | "Comm_disconnect"),
         }
     }
 

@@ -7,7 +7,7 @@
 //! Values are not logged while constructors of shared libraries run. The MPI library's are among them, and need the
 //! real time and the real process id.
 
-use super::{Role, contained, log, openmp, per_thread, role};
+use super::{Role, contained, holds_order, log, openmp, per_thread, records_order, role};
 use core::ffi::CStr;
 use core::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use relive_rt::environment::dispatch;
@@ -82,6 +82,11 @@ pub(super) fn name_of_series(series: u8) -> &'static str {
 
 /// Whether this session logs these values.
 pub(super) fn applies() -> bool {
+    is_of_order_trace() || role() != Role::None && holds_order()
+}
+
+/// Whether the session has an order trace, or a trace that was derived.
+pub(super) fn is_of_order_trace() -> bool {
     matches!(role(), Role::RecordOrder | Role::ReplayOrder) || role() != Role::None && control::has_flag(flag::GUIDED)
 }
 
@@ -124,7 +129,7 @@ pub(super) fn is_logged() -> bool {
 
 /// Logs `value`, or replaces it by the logged one.
 pub(super) fn logged_number(series: u8, value: i64, pc: usize) -> i64 {
-    if role() == Role::RecordOrder {
+    if records_order() {
         log::append(&Entry::Number { series, value });
     } else if role().follows() {
         let wanted = |entry| match entry {
@@ -146,7 +151,7 @@ fn number(series: u8, value: i64, pc: usize) -> i64 {
 /// Like [`number`], for bytes.
 fn bytes(name: &str, bytes: &mut [u8], pc: usize) {
     for part in bytes.chunks_mut(BYTES_MAX) {
-        if role() == Role::RecordOrder {
+        if records_order() {
             log::append(&Entry::Bytes(part));
         } else if role().follows() {
             let length = part.len();
@@ -160,7 +165,7 @@ fn bytes(name: &str, bytes: &mut [u8], pc: usize) {
 }
 
 fn keep_in_derived(bytes: &mut [u8]) {
-    if role().is_contained() {
+    if control::has_flag(flag::GUIDED) {
         let mut stored = bytes.to_vec();
         contained::exchange(&mut stored);
         bytes.iter_mut().zip(stored).for_each(|(to, byte)| *to = byte);
@@ -278,7 +283,7 @@ pub(super) unsafe fn has_read(fd: i32, address: usize, length: usize, pc: usize)
 /// The process that the program means by `pid` when it sends a signal; `None` if the signal must not be sent. A replay
 /// shows the recorded process id, which by now may belong to an unrelated process.
 pub(super) fn signal_target(pid: i32) -> Option<i32> {
-    if pid <= 0 || !applies() || role() == Role::RecordOrder || thread::current_if_known().is_none() {
+    if pid <= 0 || !is_of_order_trace() || role() == Role::RecordOrder || thread::current_if_known().is_none() {
         return Some(pid);
     }
     if pid == SHOWN_PID.load(Ordering::Relaxed) {

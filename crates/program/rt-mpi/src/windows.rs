@@ -3,9 +3,13 @@
 //! Other ranks write into a window without a call of this rank. But a correct program reads what they wrote only after
 //! some call that synchronises. So a recording keeps a copy of each window, and stores the differences as results of
 //! those calls. It also compares before each call, or it would miss a write that restores what the program has changed.
+//!
+//! Libraries such as Global Arrays flush after each small access. MPI does not let a flush synchronise a rank's own
+//! window, so a flush compares large windows only if it completes the fetch of a flag or a counter.
 
 use super::buffers::{self, Span};
 use super::call::{self, Call};
+use super::library::{Helper, out};
 use super::{interpose, is_hybrid_format, request_calls, role};
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -14,6 +18,14 @@ use relive_mpi_table::{Argument, Class, Output, Start, Window};
 use relive_rt::environment::memory::heap;
 use relive_sys::linux::constants::PAGE;
 use relive_sys::sync::lock::Lock;
+use relive_trace::mpi::marks;
+
+/// A window is compared in parts of this size.
+const PART_BYTES: usize = 4 * PAGE;
+/// A flush compares a window of up to this size in any case.
+const SMALL_WINDOW_BYTES: usize = 4096;
+/// A fetch of up to this size may be that of a flag or a counter.
+const FLAG_BYTES: usize = 16;
 
 /// Memory that other ranks may write.
 #[derive(Debug)]
@@ -40,8 +52,8 @@ static IS_USED: AtomicBool = AtomicBool::new(false);
 
 /// Why this trace cannot hold a window, if it cannot.
 pub(super) fn refusal() -> Option<&'static str> {
-    (super::values::applies() || !is_hybrid_format())
-        .then_some("one-sided communication needs a new recording with --messages")
+    (super::values::is_of_order_trace() || !is_hybrid_format())
+        .then_some("one-sided communication needs a new recording without --order-only")
 }
 
 /// Carries out a call on the real library.
@@ -55,7 +67,9 @@ pub(super) unsafe fn carry_out(call: &mut Call<'_>, what: Window) -> i32 {
             call::refuse(&call.target.entry, why, call.pc);
             return call.real();
         }
-        IS_USED.store(true, Relaxed);
+        if !IS_USED.swap(true, Relaxed) {
+            crate::mark_trace(marks::WINDOWS);
+        }
         match what {
             Window::Access { window, target } => return access(call, window, target),
             Window::Free => return free(call),
@@ -68,6 +82,7 @@ pub(super) unsafe fn carry_out(call: &mut Call<'_>, what: Window) -> i32 {
             _ if error != 0 => {}
             Window::Create => expose(call, call.library.read_handle(call.word(5)), call.word(0), call.word(1)),
             Window::Allocate => expose(call, call.library.read_handle(call.word(5)), *call.pointer(4), call.word(0)),
+            Window::AllocateShared => expose_all_parts(call),
             Window::Attach => expose(call, call.handle(0), call.word(1), call.word(2)),
             Window::Detach => EXPOSED.lock().retain(|it| (it.window, it.address) != (call.handle(0), call.word(1))),
             Window::Complete { window, target } => complete(call, call.handle(window), target.map(|at| call.int(at))),
@@ -92,8 +107,25 @@ unsafe fn expose(call: &mut Call<'_>, window: usize, address: usize, bytes: usiz
     // SAFETY: the library has accepted this memory.
     let copy = unsafe { core::slice::from_raw_parts(address as *const u8, bytes) }.to_vec();
     call.changes.push((address, copy.clone()));
-    let is_of_library = call.target.class() == Class::Window(Window::Allocate);
+    let is_of_library = matches!(call.target.class(), Class::Window(Window::Allocate | Window::AllocateShared));
     EXPOSED.lock().push(Exposed { window, address, copy, is_of_library });
+}
+
+/// In a shared window the program can read the parts of all ranks.
+unsafe fn expose_all_parts(call: &mut Call<'_>) {
+    let library = call.library;
+    // SAFETY: the arguments are those of `MPI_Win_allocate_shared`, which has succeeded.
+    unsafe {
+        let window = library.read_handle(call.word(5));
+        for rank in 0..library.ask(Helper::CommSize, call.handle(3)) as usize {
+            let (mut bytes, mut unit, mut address) = (0usize, 0i32, 0usize);
+            if library.call(Helper::SharedQuery, [window, rank, out(&mut bytes), out(&mut unit), out(&mut address)])
+                == 0
+            {
+                expose(call, window, address, bytes);
+            }
+        }
+    }
 }
 
 unsafe fn free(call: &mut Call<'_>) -> i32 {
@@ -140,8 +172,7 @@ unsafe fn access(call: &mut Call<'_>, window: Argument, target: Argument) -> i32
 }
 
 unsafe fn complete(call: &mut Call<'_>, window: usize, target: Option<i32>) {
-    let is_complete = |fetch: &mut Fetch| fetch.window == window && target.is_none_or(|target| target == fetch.target);
-    let complete: Vec<_> = FETCHES.lock().extract_if(.., is_complete).collect();
+    let complete: Vec<_> = FETCHES.lock().extract_if(.., |fetch| fetch.is_completed_by(window, target)).collect();
     for buffer in complete.into_iter().flat_map(|fetch| fetch.buffers) {
         // SAFETY: the program must keep the buffer until this call has returned.
         unsafe { buffer.unchecked().filled(call) };
@@ -156,41 +187,90 @@ pub(super) fn request_completed(buffers: &[Span]) {
     }
 }
 
+/// When windows are compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Moment {
+    Before,
+    After,
+}
+
 /// Adds to the call's results how the windows have changed, if the call may synchronise.
 #[inline]
-pub(super) fn compare(call: &mut Call<'_>) {
+pub(super) fn compare(call: &mut Call<'_>, moment: Moment) {
     if !IS_USED.load(Relaxed) || !role().stores() {
         return;
     }
+    let name = call.target.entry.function.name;
     match call.target.class() {
-        Class::Window(Window::Access { .. } | Window::GetAttribute) => {}
+        Class::Window(Window::Access { .. } | Window::GetAttribute) => return,
         // The program may have freed the memory of a window that it has not freed.
-        Class::Finalize if call.target.entry.function.name == "Finalize" => EXPOSED.lock().clear(),
-        _ => EXPOSED.lock().iter_mut().for_each(|exposed| exposed.compare(&mut call.changes)),
+        Class::Finalize if name == "Finalize" => EXPOSED.lock().clear(),
+        Class::Window(Window::Complete { window, target }) if name.starts_with("Win_flush") => {
+            let (window, target) = (call.handle(window), target.map(|at| call.int(at)));
+            if moment == Moment::Before {
+                call.fetches_flag =
+                    FETCHES.lock().iter().any(|it| it.is_completed_by(window, target) && it.is_of_flag());
+            }
+            let fetches_flag = call.fetches_flag;
+            let is_compared = |it: &Exposed| fetches_flag || it.window == window && it.copy.len() <= SMALL_WINDOW_BYTES;
+            return EXPOSED.lock().iter_mut().filter(|it| is_compared(it)).for_each(|it| it.compare(&mut call.changes));
+        }
+        _ => {}
+    }
+    EXPOSED.lock().iter_mut().for_each(|exposed| exposed.compare(&mut call.changes));
+}
+
+impl Fetch {
+    fn is_completed_by(&self, window: usize, target: Option<i32>) -> bool {
+        self.window == window && target.is_none_or(|target| target == self.target)
+    }
+
+    fn is_of_flag(&self) -> bool {
+        self.buffers.iter().map(Span::bytes).sum::<usize>() <= FLAG_BYTES
     }
 }
 
 impl Exposed {
     /// Brings the copy up to date, and appends the words that have changed.
     fn compare(&mut self, changes: &mut Vec<(usize, Vec<u8>)>) {
-        const WORD_BYTES: usize = 8;
-        let mut now = [0; 4 * PAGE];
-        for (start, copy) in (self.address..).step_by(now.len()).zip(self.copy.chunks_mut(now.len())) {
-            // Other ranks may be writing, and programs free the memory of a window before the window.
-            let now = &mut now[..copy.len()];
-            if !relive_rt::state::checked_memory::read(start, now) || now == copy {
-                continue;
+        for (start, copy) in (self.address..).step_by(PART_BYTES).zip(self.copy.chunks_mut(PART_BYTES)) {
+            // SAFETY: the library keeps its own memory until the window is freed.
+            if !(self.is_of_library && unsafe { are_equal(start, copy) }) {
+                compare_part(start, copy, changes);
             }
-            let words = now.chunks(WORD_BYTES).zip(copy.chunks(WORD_BYTES));
-            for (address, (word, _)) in (start..).step_by(WORD_BYTES).zip(words).filter(|(_, (new, old))| new != old) {
-                match changes.last_mut() {
-                    Some((first, bytes)) if *first + bytes.len() == address => bytes.extend_from_slice(word),
-                    _ => changes.push((address, word.to_vec())),
-                }
-            }
-            copy.copy_from_slice(now);
         }
     }
+}
+
+#[inline(never)]
+fn compare_part(start: usize, copy: &mut [u8], changes: &mut Vec<(usize, Vec<u8>)>) {
+    const WORD_BYTES: usize = 8;
+    // Other ranks may be writing, and programs free the memory of a window before the window.
+    let now = &mut [0; PART_BYTES][..copy.len()];
+    // SAFETY: our own memory.
+    if !relive_rt::state::checked_memory::read(start, now)
+        || unsafe { are_equal(now.as_ptr().expose_provenance(), copy) }
+    {
+        return;
+    }
+    let words = now.chunks(WORD_BYTES).zip(copy.chunks(WORD_BYTES));
+    for (address, (word, _)) in (start..).step_by(WORD_BYTES).zip(words).filter(|(_, (new, old))| new != old) {
+        match changes.last_mut() {
+            Some((first, bytes)) if *first + bytes.len() == address => bytes.extend_from_slice(word),
+            _ => changes.push((address, word.to_vec())),
+        }
+    }
+    copy.copy_from_slice(now);
+}
+
+/// Whether `copy` is at `address`. The compiler vectorises this loop, unlike the runtime's `memcmp`.
+///
+/// # Safety
+/// That memory must be readable.
+unsafe fn are_equal(address: usize, copy: &[u8]) -> bool {
+    // SAFETY: guaranteed by the caller. What another rank writes meanwhile is found by a later comparison.
+    let now = unsafe { core::slice::from_raw_parts(address as *const u8, copy.len()) };
+    now.iter().zip(copy).fold(0, |differing, (new, old)| differing | new ^ old) == 0
 }
 
 /// In a replay, maps what is missing of memory that the library gave to the program.

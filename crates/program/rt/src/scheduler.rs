@@ -67,11 +67,11 @@ pub(crate) use policy::has_option;
 pub(crate) use recording::{request_point, request_point_at_event, request_stop};
 pub(crate) use replaying::{before_call, before_event, before_record_free_event, drop_switches, give_up_run};
 pub use replaying::{cancellation_begins, cancellation_unwound};
-pub use starting::before_library_threads;
 pub use starting::image_starts;
 pub(crate) use starting::{
     after_syscall, arms_timer, before_thread, forked, has_had_threads, note_action, open, thread_started,
 };
+pub use starting::{before_library_threads, before_native_threads};
 
 /// A thread's state at the serial level.
 pub struct Serial {

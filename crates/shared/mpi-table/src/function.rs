@@ -98,6 +98,8 @@ pub enum Window {
     Create,
     /// `Win_allocate`.
     Allocate,
+    /// `Win_allocate_shared`.
+    AllocateShared,
     /// `Win_create_dynamic`.
     CreateDynamic,
     /// `Win_attach`.

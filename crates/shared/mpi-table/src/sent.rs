@@ -37,6 +37,14 @@ impl Function {
         buffer.communicator.map(|_| buffer)
     }
 
+    /// Whether it is a collective operation that computes nothing, among all members of its communicator.
+    pub fn only_copies(&self) -> bool {
+        const COPYING: [&str; 5] = ["bcast", "gather", "scatter", "allgather", "alltoall"];
+        let name = self.name.strip_prefix('I').unwrap_or(self.name);
+        let starts_with = |start: &&str| name.get(..start.len()).is_some_and(|part| part.eq_ignore_ascii_case(start));
+        self.collective_buffer().is_some() && COPYING.iter().any(starts_with)
+    }
+
     /// If the function creates a persistent request: where it stores that.
     pub fn persistent_request(&self) -> Option<Argument> {
         match self.class {

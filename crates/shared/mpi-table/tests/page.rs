@@ -62,7 +62,7 @@ const GROUPS: &[Group] = &[
     },
     Group {
         title: "One-sided communication",
-        text: "Only a self-contained trace can hold a window. It stores what the rank fetches, and how the rank's \
+        text: "An order trace cannot hold a window. The others store what the rank fetches, and how the rank's \
                windows have changed at each call that may synchronise. The other functions on windows are in the \
                groups of their kind.",
         contains: |class| matches!(class, Class::Window(_)),

@@ -11,7 +11,8 @@ pub enum Kind {
     OwnFailure,
     /// A program with a sanitizer that relive cannot record has run unrecorded.
     Sanitizer,
-    /// A call that cannot be recorded has failed, or has had no effect.
+    /// A call that cannot be recorded has failed, or has had no effect. Or the program has set a limit that the runtime
+    /// may exceed.
     RefusedCall,
     /// A sanitizer has skipped its leak check.
     LeakCheck,

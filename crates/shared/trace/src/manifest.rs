@@ -196,7 +196,10 @@ pub struct Rank {
     pub derived: bool,
     /// The rank was asked to terminate, as an MPI launcher does when another rank has failed.
     pub terminated: bool,
-    /// The processors that the rank of an order trace had.
+    /// The trace has the inputs, and also what an order trace has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub holds_order: bool,
+    /// The processors that the rank had, if its trace holds the order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub processors: Option<Processors>,
 }
@@ -388,6 +391,11 @@ pub(crate) fn parse_versioned<T: DeserializeOwned>(bytes: &[u8], name: &Path) ->
 }
 
 impl Manifest {
+    /// Whether this is the trace of an MPI rank with inputs that also has what an order trace has.
+    pub fn holds_order(&self) -> bool {
+        self.mpi.as_ref().is_some_and(|rank| rank.holds_order)
+    }
+
     /// What the trace's format does differently from the current one.
     pub fn quirks(&self) -> Quirks {
         Quirks::of(self.format)

@@ -15,8 +15,10 @@ pub mod entry;
 pub mod files;
 #[cfg(feature = "std")]
 mod log;
+pub mod marks;
 pub mod plan;
 pub mod position;
+pub mod spool;
 
 #[cfg(feature = "std")]
 pub use log::{Identity, Log, write_plans};

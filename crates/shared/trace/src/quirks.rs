@@ -109,4 +109,6 @@ quirks! {
     lacks_stream_dependencies before 19,
     /// Patches may overlap, and size limits leave instructions as traps, such as each `rdtsc` in over 16 MiB of code.
     has_old_patch_rules before 20,
+    /// The program of a self-contained rank sees all modules of the MPI library, and may share its plug-ins.
+    shows_mpi_modules before 20,
 }

@@ -75,6 +75,9 @@ pub const MPI: u16 = 0xFFF9;
 /// bytes are its arguments.
 pub const CALLBACK: u16 = 0xFFFA;
 
+/// Pseudo system call before an MPI function: the bytes describe the large payloads that it sends.
+pub const OFFER: u16 = 0xFFE5;
+
 /// Pseudo system call: the handler of the next [`Record::Signal`] ran before a system call returned. The result
 /// identifies that call.
 pub const RETURNS: u16 = 0xFFE0;
@@ -103,6 +106,7 @@ pub fn name_of(number: u16) -> Option<&'static str> {
         OUTPUT => Some("output"),
         MPI => Some("mpi"),
         CALLBACK => Some("mpi callback"),
+        OFFER => Some("mpi offer"),
         RETURNS => Some("signal at return"),
         DELIVERY => Some("signal delivery"),
         INHERITED => Some("inherited signals"),

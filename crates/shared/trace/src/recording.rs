@@ -270,6 +270,17 @@ impl Recording {
         }
     }
 
+    /// Turns the trace of an MPI rank that has both inputs and order into an order trace, for a derived recording.
+    pub fn drop_inputs(&mut self) {
+        for thread in self.threads.iter_mut().flatten() {
+            thread.schedule.truncate(0);
+            thread.drop_inputs();
+        }
+        let manifest = &mut self.manifest;
+        (manifest.environment_recorded, manifest.level, manifest.start) = (false, Level::Sync, None);
+        manifest.accesses.clear();
+    }
+
     /// Whether [`Self::drop_atomics`] has changed the recording.
     pub fn has_dropped_atomics(&self) -> bool {
         self.has_dropped_atomics

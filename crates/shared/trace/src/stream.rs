@@ -4,6 +4,7 @@
 //! have hundreds of millions of events in a few bytes per hundred.
 
 mod without_atomics;
+mod without_inputs;
 
 use crate::record::{Decoder, Malformed, RESTORED, Record};
 use crate::schedule;

@@ -34,8 +34,8 @@ pub(super) enum Mode {
     Native,
     /// Records an order trace.
     Record,
-    /// Records with `--messages`.
-    Messages,
+    /// Records the default trace.
+    Default,
     /// Replays the last recording.
     Replay,
 }
@@ -88,9 +88,9 @@ impl<'p> Job<'p> {
         command.env("OMP_WAIT_POLICY", "passive");
         match mode {
             Mode::Native => {}
-            Mode::Record | Mode::Messages => {
+            Mode::Record | Mode::Default => {
                 self.delete_trace();
-                command.arg(&self.paths.relive).arg("record").args((mode == Mode::Messages).then_some("--messages"));
+                command.arg(&self.paths.relive).arg("record").args((mode == Mode::Record).then_some("--order-only"));
                 command.arg("-o").arg(self.paths.trace()).arg("--");
             }
             Mode::Replay => {

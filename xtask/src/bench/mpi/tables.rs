@@ -15,7 +15,15 @@ pub(super) fn markdown(results: &Results, machine: &Machine, options: &Options) 
         "Workloads",
         "Times are those of the whole command, as ratios to the native run of the same round. \
          Sizes are those of all ranks together.",
-        &["workload", "native s", "order recording", "replay", "`--messages`", "`--messages` MB", "MPI log bytes"],
+        &[
+            "workload",
+            "native s",
+            "order recording",
+            "its replay",
+            "default recording",
+            "default trace MB",
+            "MPI log bytes",
+        ],
         &results.workloads,
         workload_cells,
     );
@@ -84,8 +92,8 @@ fn workload_cells(row: &Row<workloads::Rounds>) -> Vec<String> {
         with_interval(&rounds.native_seconds, 2),
         ratio(&rounds.record_seconds),
         ratio(&rounds.replay_seconds),
-        ratio(&rounds.messages_seconds),
-        median(&rounds.messages_bytes).map_or("–".to_owned(), |bytes| format!("{:.1}", bytes / 1e6)),
+        ratio(&rounds.default_seconds),
+        median(&rounds.default_bytes).map_or("–".to_owned(), |bytes| format!("{:.1}", bytes / 1e6)),
         median(&rounds.log_bytes).map_or("–".to_owned(), |bytes| format!("{bytes:.0}")),
     ]
 }

@@ -3,14 +3,14 @@
 use super::job::{Job, Mode};
 use crate::bench::options::Options;
 
-/// The workloads' SCALE argument. At this scale the largest `--messages` trace, that of `halo`, has about 250 MB.
+/// The workloads' SCALE argument. At this scale the ranks of `halo` exceed their budget.
 const SCALE: &str = "1";
 const SCALE_SMALL: &str = "0.01";
 
 /// Rounds alternate between these orders, so that no mode always runs first. A replay follows its recording.
 const ORDERS: [[Mode; 4]; 2] = [
-    [Mode::Native, Mode::Record, Mode::Replay, Mode::Messages],
-    [Mode::Messages, Mode::Record, Mode::Replay, Mode::Native],
+    [Mode::Native, Mode::Record, Mode::Replay, Mode::Default],
+    [Mode::Default, Mode::Record, Mode::Replay, Mode::Native],
 ];
 
 /// One value for each round. A mode that has failed is not run again, so its values still pair with the first rounds.
@@ -19,11 +19,11 @@ pub(super) struct Rounds {
     pub(super) native_seconds: Vec<f64>,
     pub(super) record_seconds: Vec<f64>,
     pub(super) replay_seconds: Vec<f64>,
-    pub(super) messages_seconds: Vec<f64>,
+    pub(super) default_seconds: Vec<f64>,
     /// The MPI logs of all ranks in the order trace.
     pub(super) log_bytes: Vec<f64>,
-    /// All files of the `--messages` trace.
-    pub(super) messages_bytes: Vec<f64>,
+    /// All files of the default trace.
+    pub(super) default_bytes: Vec<f64>,
 }
 
 /// Returns the figures, and a message for each mode that failed. A native run that fails is an error.
@@ -46,7 +46,7 @@ pub(super) fn measure(job: &Job, options: &Options) -> Result<(Rounds, Vec<Strin
         match mode {
             Mode::Native => return Err(failure),
             Mode::Record => skipped.extend([Mode::Record, Mode::Replay]),
-            Mode::Replay | Mode::Messages => skipped.push(mode),
+            Mode::Replay | Mode::Default => skipped.push(mode),
         }
         failures.push(failure);
     }
@@ -66,9 +66,9 @@ fn sample(job: &Job, mode: Mode, scale: &str, checksum: &str, rounds: &mut Round
             rounds.record_seconds.push(run.seconds);
         }
         Mode::Replay => rounds.replay_seconds.push(run.seconds),
-        Mode::Messages => {
-            rounds.messages_bytes.push(job.trace_bytes()? as f64);
-            rounds.messages_seconds.push(run.seconds);
+        Mode::Default => {
+            rounds.default_bytes.push(job.trace_bytes()? as f64);
+            rounds.default_seconds.push(run.seconds);
         }
     }
     Ok(())

@@ -6,13 +6,17 @@ use crate::recorder::args::{Level, RecordArgs};
 use crate::recorder::{create_named, record_into, report_choice};
 use crate::{describe, message, output};
 use anyhow::{Context, Result, anyhow, bail};
-use relive_processes::program::Program;
+use relive_control_block::level::has_openmp_teams;
+use relive_processes::program::{Program, checks_leaks};
+use relive_processes::{binary_id, restrictions};
 use relive_session::mpi::{
     JobError, JobTrace, Launcher, Linked, Member, Output, create_rank_folder, find_program, linked,
 };
 use relive_session::record::Chaos;
 use relive_store::Store;
 use relive_store::removal::TraceFolder;
+use relive_sys::image::sanitizer::LEAK_CHECK_OBSTACLE;
+use relive_sys::linux::tight_limit::TightLimit;
 use relive_trace::job;
 use relive_trace::manifest::{Hang, Manifest};
 use rustix::process::{Signal, set_parent_process_death_signal};
@@ -65,7 +69,7 @@ fn check(options: &RecordArgs) -> Result<()> {
             "record with --learnt FILE, run `relive races --rank N --learnt FILE`, and record again",
         ),
         (
-            options.chaos.is_on && is_self_contained(options),
+            options.chaos.is_on && asks_for_inputs(options),
             "--chaos with a self-contained trace",
             "leave out --messages and --level",
         ),
@@ -79,12 +83,64 @@ fn check(options: &RecordArgs) -> Result<()> {
     }
 }
 
-pub(super) fn is_self_contained(options: &RecordArgs) -> bool {
+/// Whether the options need a self-contained trace. The default trace is one too, but gives way to an order trace.
+pub(super) fn asks_for_inputs(options: &RecordArgs) -> bool {
     options.messages
         || options.environment
         || matches!(options.level, Level::Atomics | Level::Serial)
         || options.learnt.is_some()
         || options.cpu.is_some()
+}
+
+/// How many bytes of large messages a rank stores. Tests lower that through the environment.
+fn budget() -> Result<u64> {
+    const VARIABLE: &str = "RELIVE_MPI_BUDGET";
+    const BYTES: u64 = 64 << 20;
+    let Some(given) = std::env::var_os(VARIABLE) else { return Ok(BYTES) };
+    given
+        .to_str()
+        .and_then(|text| text.parse().ok())
+        .ok_or_else(|| anyhow!("record the job: {VARIABLE} is no number of bytes"))
+}
+
+/// Why the default trace of a rank cannot have its inputs.
+fn obstacle_to_inputs(program: &Program) -> Option<String> {
+    let restriction = || restrictions::check_patching().err().map(|cause| cause.to_string());
+    let leak_check = || checks_leaks(&program.executable).then(|| LEAK_CHECK_OBSTACLE.to_owned());
+    let limit = || TightLimit::current().map(|limit| limit.to_string());
+    program
+        .obstacle_to_environment(false)
+        .map(ToString::to_string)
+        .or_else(restriction)
+        .or_else(leak_check)
+        .or_else(limit)
+}
+
+/// The options with which one rank is recorded.
+fn options_of_rank(options: &RecordArgs, program: &Program, member: &Member) -> Result<RecordArgs> {
+    let order_trace = RecordArgs { order_only: true, environment: false, ..options.clone() };
+    let mut chosen = RecordArgs { order_only: false, environment: true, ..options.clone() };
+    if !options.messages && !options.environment {
+        chosen.rank_trace.budget = Some(budget()?);
+    }
+    if asks_for_inputs(options) {
+        return Ok(chosen);
+    }
+    if options.order_only || options.chaos.is_on {
+        return Ok(order_trace);
+    }
+    if let Some(why) = obstacle_to_inputs(program) {
+        if member.rank == 0 {
+            message::say(format_args!("only the order is recorded, so a replay reads and writes files again: {why}"));
+        }
+        return Ok(order_trace);
+    }
+    chosen.rank_trace.holds_order = true;
+    let libraries = || Vec::from_iter(binary_id::library_paths(&program.loader, &program.executable));
+    if options.level == Level::Auto && has_openmp_teams(&libraries()) {
+        chosen.level = Level::Atomics;
+    }
+    Ok(chosen)
 }
 
 fn rank(options: &RecordArgs, member: &Member) -> Result<u8> {
@@ -113,8 +169,7 @@ fn rank(options: &RecordArgs, member: &Member) -> Result<u8> {
         let written = launcher.described(&options.redact_env).write(&job, &member.rank.to_string());
         written.with_context(|| format!("write trace {}", job.display()))?;
     }
-    let is_self_contained = is_self_contained(options);
-    let of_rank = RecordArgs { order_only: !is_self_contained, environment: is_self_contained, ..options.clone() };
+    let of_rank = options_of_rank(options, &program, member)?;
     if options.job.is_none() && member.rank == 0 && !options.quiet {
         message::say(format_args!("recording {} to {}", output::counted(member.size.into(), "rank"), job.display()));
     }
@@ -150,7 +205,8 @@ fn rank_command(options: &RecordArgs, folder: &Path, chaos: Option<&Chaos>) -> R
         add("--learnt", Some(std::path::absolute(learnt)?.as_os_str()));
     }
     let flags = [
-        (is_self_contained(options), "--messages"),
+        (options.messages || options.environment, "--messages"),
+        (options.order_only, "--order-only"),
         (options.level == Level::Atomics, "--level=atomics"),
         (options.level == Level::Serial, "--level=serial"),
         (options.level == Level::Sync, "--level=sync"),
@@ -201,6 +257,7 @@ pub(super) fn record_with_launcher(
     write(&job)?;
     match JobTrace::open(&folder) {
         Ok(trace) => {
+            trace.note_outputs();
             if !options.quiet {
                 let ranks = output::counted(trace.size().into(), "rank");
                 let failure = describe::first_failure(&trace).map(|text| format!("; {text}")).unwrap_or_default();

@@ -86,7 +86,7 @@ fn check_fit(program: &Program, options: &RecordArgs) -> Result<()> {
     let mut tested = program.executable.clone();
     let mut records_inputs = !options.order_only;
     if let Some(launcher) = Launcher::of(program)? {
-        records_inputs = job::is_self_contained(options);
+        records_inputs = job::asks_for_inputs(options);
         match Program::find_any(&[launcher.program().to_owned()]) {
             Ok(of_ranks) => tested = of_ranks.executable,
             Err(error @ ProgramError::NotRecordable { .. }) => return Err(error.into()),

@@ -54,6 +54,9 @@ pub(crate) struct ReplayArgs {
     /// passes it to the ranks
     #[arg(long, hide = true)]
     pub(crate) board: Option<PathBuf>,
+    /// Replay this rank from its inputs; the relive process that replays the job passes it
+    #[arg(long, hide = true, requires = "board")]
+    pub(crate) as_rank: Option<u32>,
     /// The folder in which the ranks write their event logs; it is passed in the same way
     #[arg(long, hide = true)]
     pub(crate) event_logs: Option<PathBuf>,

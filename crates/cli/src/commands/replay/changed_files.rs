@@ -41,5 +41,8 @@ pub(super) fn report(replayer: &Replayer, report: &Report, changed: &[Changed], 
     if report.remedy == Remedy::AllowOtherData {
         message::say("if the data has addresses or uninitialised bytes instead, add --allow-other-data");
     }
-    message::say(format_args!("to make a trace that needs no files: {}", divergence::record_command(manifest, &[])));
+    if !manifest.holds_order() {
+        let command = divergence::record_command(manifest, &[]);
+        message::say(format_args!("to make a trace that needs no files: {command}"));
+    }
 }

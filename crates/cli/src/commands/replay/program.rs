@@ -96,6 +96,17 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
     }
 }
 
+/// Replays a rank beside the others of its job, and leaves the report to the caller.
+pub(super) fn replay_rank(replayer: Replayer, options: &ReplayArgs) -> Result<(Replayer, Ending)> {
+    let is_first = replayer.recording().manifest.mpi.as_ref().is_some_and(|rank| rank.rank == 0);
+    if is_first && !options.quiet {
+        report_differences(&replayer, options);
+    }
+    let replayer = if options.quiet { replayer.silent() } else { replayer };
+    let ending = replay_once(&replayer, options, options.quiet.then_some(&mut Tap::new(false)))?;
+    Ok((replayer, ending))
+}
+
 /// Says in which ways the replay will not be the recorded run.
 fn report_differences(replayer: &Replayer, options: &ReplayArgs) {
     missing::report_dropped(replayer.folder(), "is not replayed");
@@ -129,7 +140,7 @@ fn as_writer(tap: &mut Tap) -> &mut (dyn Write + Send) {
 /// atomic events. Only the result of the retry is reported, unless the user has asked for `--verbose`.
 fn replay_once(replayer: &Replayer, options: &ReplayArgs, output: Option<&mut Tap>) -> Result<Ending> {
     let rule = replayer.first_policy();
-    let relaxed = replayer.is_relaxed(&rule);
+    let relaxed = replayer.is_relaxed(&rule) && replayer.can_retry();
     let derived = rule.is_derived();
     let (mut output, mut replayed) = match output {
         None => (None, replayer.run(&rule, None)?),
@@ -239,7 +250,7 @@ fn conclude(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {
     }
 }
 
-fn report_ending(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {
+pub(super) fn report_ending(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {
     match ending {
         Ending::AsRecorded(outcome) => {
             if let (Outcome::Killed(signal), false) = (outcome, options.quiet) {

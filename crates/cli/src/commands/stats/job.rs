@@ -37,6 +37,8 @@ struct RankStats {
     last_call: String,
     /// The rank died inside that call.
     inside_call: bool,
+    /// Its trace lacks large messages, which a replay of their senders supplies.
+    has_gaps: bool,
 }
 
 pub(super) fn run(folder: &Path, json: bool) -> Result<u8> {
@@ -58,12 +60,13 @@ pub(super) fn run(folder: &Path, json: bool) -> Result<u8> {
             status: status(&recording.manifest),
             last_call: calls.last,
             inside_call: calls.is_inside,
+            has_gaps: trace.has_gaps(rank),
         });
     }
     let stats = JobStats {
         trace: folder.to_string_lossy().into_owned(),
         command: output::command(trace.manifests()[0].command.iter().map(Text::as_os_str)),
-        kind: if trace.is_self_contained() { "self-contained" } else { "order" },
+        kind: if trace.has_inputs() { "self-contained" } else { "order" },
         library,
         exit_status: trace.exit_status(),
         died_first: trace.failed_first().map(|(rank, _)| rank),
@@ -81,6 +84,9 @@ fn print(out: &mut dyn Write, stats: &JobStats, trace: &JobTrace) -> io::Result<
     writeln!(out, "trace       {}", stats.trace)?;
     writeln!(out, "command     {}", stats.command)?;
     writeln!(out, "kind        {} trace of {}", stats.kind, output::counted(trace.size().into(), "rank"))?;
+    if let count @ 1.. = stats.ranks.iter().filter(|rank| rank.has_gaps).count() {
+        writeln!(out, "left out    the large messages of {}, past the budget", output::counted(count as u64, "rank"))?;
+    }
     writeln!(out, "library     {}", plain(stats.library.as_deref().unwrap_or("none: no rank called MPI_Init")))?;
     writeln!(out, "exit status {}", stats.exit_status)?;
     if trace.has_failed() {

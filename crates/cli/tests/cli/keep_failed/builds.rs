@@ -92,9 +92,9 @@ fn built(build @ (name, compiler, options, _): Build) -> Site {
     site.write("go.mod", "module sum\ngo 1.19\n");
     site.write("script", "./test $CASE\n");
     let command = match compiler {
-        "go" => format!(
-            "GOCACHE=\"$REPOSITORY\"/target/tmp/go-cache TMPDIR=$PWD/.. go test -vet=off -c {options} -o test"
-        ),
+        "go" => {
+            format!("GOCACHE=\"$REPOSITORY\"/target/tmp/go-cache TMPDIR=$PWD/.. go test -vet=off -c {options} -o test")
+        }
         "rustc" => format!("rustc {options} test.rs"),
         _ => format!("{compiler} -g -pthread {options} -o test test.c"),
     };

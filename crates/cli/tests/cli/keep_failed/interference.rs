@@ -23,6 +23,24 @@ fn a_failure_after_a_refused_call_names_that_call() {
 }
 
 #[test]
+fn a_failure_under_a_limit_that_the_test_has_set_is_not_blamed_on_it() {
+    let site = Site::new();
+    site.write("limit.c", "#include <stdlib.h>\n#include <sys/resource.h>\nint main(void) { setrlimit(RLIMIT_AS, &(struct rlimit){40 << 20, 40 << 20}); return !malloc(30 << 20); }\n");
+    site.run("gcc -o limit limit.c && ./limit").expect_code(0);
+    let kept = site.run(&format!("{KEEP} ./limit")).expect_code(1);
+    assert!(kept.stderr.lines().last().unwrap().contains("has lowered a limit"), "{}", kept.stderr);
+    expect_message(&site.run("relive hunt -n 9 ./limit").expect_code(125), &["passes without relive", "ulimit -v"]);
+}
+
+#[test]
+fn a_test_keeps_a_file_with_the_name_of_the_manifest() {
+    let site = Site::new();
+    site.run(&format!("{KEEP} -o out sh -c 'echo mine > out/manifest.json; exit 3'")).expect_code(3);
+    assert_eq!(site.run("cat out/manifest.json.of-test").text(), "mine\n");
+    site.run("relive replay out").expect_code(3);
+}
+
+#[test]
 fn a_program_that_does_without_a_refused_call_has_its_own_failures() {
     with_refused_calls().run("relive hunt -n 1 ./calls probe").expect_code(66);
 }

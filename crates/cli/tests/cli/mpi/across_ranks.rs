@@ -28,13 +28,14 @@ fn expect_origin(site: &Site, kind: &str, routes: &str) {
 
 fn only_the_ranks_on_the_chain_are_derived(mpi: Mpi) {
     let site = mpi.site_with("mpi/routes.c");
-    expect_origin(&site, "", "typed");
+    expect_origin(&site, "--order-only", "typed");
     assert_eq!(site.run("echo T/*/alone").text(), "T/rank-0/alone T/rank-1/alone\n");
+    expect_origin(&site, "", "typed");
 }
 
 fn a_value_is_followed_through_each_kind_of_operation(mpi: Mpi) {
     let site = mpi.site_with("mpi/routes.c");
-    for kind in ["", "--messages"] {
+    for kind in ["", "--order-only", "--messages"] {
         expect_origin(&site, kind, "typed persistent packed large bcast scatter alltoall inplace max");
     }
 }

@@ -13,7 +13,7 @@ fn sorted_lines(site: &Site, command: &str) -> Vec<String> {
 fn windows_replay_in_a_self_contained_trace(mpi: Mpi) {
     let site = mpi.site_with("mpi/windows.c");
     for level in ["auto", "serial"].into_iter().cycle().take(repetitions(1, 20)) {
-        let record = format!("rm -rf T; relive record --messages --level {level} -o T -- $MPIRUN -n 3 ./guest");
+        let record = format!("rm -rf T; relive record --level {level} -o T -- $MPIRUN -n 3 ./guest");
         let recorded = sorted_lines(&site, &record);
         assert_eq!(recorded.len(), 3);
         assert_eq!(sorted_lines(&site, "relive replay T"), recorded);
@@ -22,7 +22,7 @@ fn windows_replay_in_a_self_contained_trace(mpi: Mpi) {
 
 fn a_rank_that_uses_hwloc_and_rdtsc_replays_alone(mpi: Mpi) {
     let site = mpi.site_with("mpi/machine.c -lhwloc");
-    for (name, kind) in [("T", ""), ("M", "--messages")] {
+    for (name, kind) in [("O", "--order-only"), ("T", "")] {
         let recorded = sorted_lines(&site, &format!("relive record {kind} -o {name} -- $MPIRUN -n 2 ./guest"));
         assert_eq!(sorted_lines(&site, &format!("relive replay {name}")), recorded);
         assert_eq!(sorted_lines(&site, &format!("relive replay --rank 1 {name}")), recorded[1..]);

@@ -20,7 +20,7 @@ fn built(mpi: Mpi, compiler: &str, flags: &str) -> Site {
 }
 
 fn replays_with_the_other_thread_late(site: &Site, replays: &[&str]) {
-    let recorded = site.run("relive record -o T -- $MPIRUN -n 2 ./guest").expect_code(0);
+    let recorded = site.run("relive record --order-only -o T -- $MPIRUN -n 2 ./guest").expect_code(0);
     assert_eq!(messages(&recorded).len(), 1, "{}", recorded.stderr);
     for replay in replays {
         assert_eq!(site.run(&format!("touch late; rm -f *.c; {replay}")).expect_code(0).text(), recorded.text());
@@ -54,7 +54,7 @@ fn atomics_of_fortran_replay() {
 
 #[test(full)]
 fn one_rank_says_why_plain_moves_may_not_be_ordered() {
-    let record = "relive record -o T -- $MPIRUN -n 2 ./guest";
+    let record = "relive record --order-only -o T -- $MPIRUN -n 2 ./guest";
     let bare = built(Mpi::Mpich, "gcc", "-O2").run(record).expect_code(0);
     expect_message(&bare, &["guest has code without debug information", "`omp atomic read`", "--level serial"]);
     assert_eq!(messages(&bare).len(), 2, "{}", bare.stderr);

@@ -17,7 +17,7 @@ fn refused(site: &Site, line: &str, part: &str) {
 #[test(full)]
 fn a_replay_that_does_not_match_the_recorded_job_is_refused() {
     let site = Mpi::Mpich.site_with("mpi/values.c");
-    let recorded = site.run("relive record -o T -- $MPIRUN -n 3 ./guest").expect_code(0).text();
+    let recorded = site.run("relive record --order-only -o T -- $MPIRUN -n 3 ./guest").expect_code(0).text();
     let cases = [
         ("$MPIRUN -n 2 relive replay T", "recorded with 3 ranks, but started with 2"),
         (

@@ -23,8 +23,11 @@ fn locks(site: &Site, arguments: &str, code: i32) -> String {
 fn idle_openmp_threads_hide_no_deadlock(mpi: Mpi) {
     let site = built(mpi, "gcc");
     for kind in ["funneled", "region"] {
-        let report = locks(&site, &format!("-- $MPIRUN -n 2 ./guest {kind}"), 66);
+        let report = locks(&site, &format!("--order-only -- $MPIRUN -n 2 ./guest {kind}"), 66);
         assert!(report.contains("Deadlock: 2 threads") && report.contains(BOTH_RECEIVE), "{kind}: {report}");
+        // The default trace also shows for whom the idle threads wait.
+        let report = locks(&site, &format!("-- $MPIRUN -n 2 ./guest {kind}"), 66);
+        assert!(report.contains("Deadlock: ") && report.contains(BOTH_RECEIVE), "{kind}: {report}");
     }
 }
 

@@ -44,7 +44,7 @@ fn a_deadlocked_job_replays_to_where_it_was_ended(mpi: Mpi) {
 
 fn a_divergence_is_named_and_ends_the_job(mpi: Mpi) {
     let site = mpi.site_with("mpi/diverges.c");
-    site.run("echo same > word; relive record -o T -- $MPIRUN -n 3 ./guest word").expect_code(0);
+    site.run("echo same > word; relive record --order-only -o T -- $MPIRUN -n 3 ./guest word").expect_code(0);
     let at = |text| format!("diverges.c:{} ", line_of("mpi/diverges.c", text));
     let cases: [(&str, &[&str]); 5] = [
         (
@@ -85,7 +85,7 @@ for_both!(
 #[test(full)]
 fn other_plain_bytes_are_noticed_and_the_replay_goes_on() {
     let site = Mpi::Mpich.site_with("mpi/bytes.c");
-    site.run("echo 12345678 > word; relive record -o T -- $MPIRUN -n 2 ./guest word").expect_code(0);
+    site.run("echo 12345678 > word; relive record --order-only -o T -- $MPIRUN -n 2 ./guest word").expect_code(0);
     let replayed = site.run("echo 12345679 > word; relive replay T").expect_code(TOOL_FAILED);
     expect_message(&replayed, &["rank 0 received other bytes than recorded", "the replay goes on"]);
     // These bytes are no padding, because the guest prints them.
@@ -97,8 +97,8 @@ fn other_plain_bytes_are_noticed_and_the_replay_goes_on() {
 #[test(full)]
 fn a_one_sided_call_is_refused_by_name() {
     let site = Mpi::Open.site_with("mpi/failures.c");
-    let recorded = site.run("relive record -o T -- $MPIRUN -n 3 ./guest window").expect_code(0);
-    expect_message(&recorded, &["MPI_Win_create cannot be replayed", "--messages", "the program goes on"]);
+    let recorded = site.run("relive record --order-only -o T -- $MPIRUN -n 3 ./guest window").expect_code(0);
+    expect_message(&recorded, &["MPI_Win_create cannot be replayed", "without --order-only", "the program goes on"]);
     let replayed = site.run("relive replay T").expect_code(TOOL_FAILED);
     let at = format!("failures.c:{} ", line_of("mpi/failures.c", "MPI_Win_create"));
     expect_message(&replayed, &["MPI_Win_create cannot be replayed", &at]);

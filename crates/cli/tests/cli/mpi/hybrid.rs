@@ -17,13 +17,39 @@ fn site(mpi: Mpi, compiler: &str, optimisation: &str) -> Site {
 }
 
 fn check_constructs(site: &Site) {
-    for _ in 0..repetitions(1, RECORDINGS_LONG) {
-        let recorded = site.run("rm -rf T; relive record -q -o T -- $MPIRUN -n 2 ./guest").expect_code(0);
-        assert_eq!((recorded.text().lines().count(), messages(&recorded).len()), (7, 0), "{}", recorded.stderr);
+    for kind in ["--order-only", ""].repeat(repetitions(1, RECORDINGS_LONG)) {
+        let recorded = site.run(&format!("rm -rf T; relive record {kind} -o T -- $MPIRUN -n 2 ./guest")).expect_code(0);
+        // The trace's folder is all that relive names.
+        assert_eq!((recorded.text().lines().count(), messages(&recorded).len()), (7, 1), "{}", recorded.stderr);
         for replay in ["relive replay T", "relive replay --rank 0 T"] {
-            assert_eq!(site.run(replay).expect_code(0).text(), recorded.text(), "{replay}");
+            assert_eq!(site.run(replay).expect_code(0).text(), recorded.text(), "{kind}: {replay}");
         }
     }
+}
+
+#[test(full)]
+fn a_default_recording_stays_parallel_and_warns_once_without_debug_information() {
+    let site = site(Mpi::Mpich, "gcc", "-O1 -s");
+    let recorded = site.run("relive record -o T -- $MPIRUN -n 2 ./guest").expect_code(0);
+    expect_message(&recorded, &["OpenMP threads run in parallel", "guest ", "--level serial"]);
+    assert_eq!(messages(&recorded).len(), 2, "{}", recorded.stderr);
+    assert_eq!(site.json("cat T/rank-1/manifest.json")["level"], "atomics");
+    let alone = site.run("OMP_NUM_THREADS=1 relive record -o A -- $MPIRUN -n 2 ./guest").expect_code(0);
+    assert_eq!(
+        (messages(&alone).len(), &site.json("cat A/rank-1/manifest.json")["level"]),
+        (1, &serde_json::Value::Null)
+    );
+}
+
+#[test(full)]
+fn threads_that_diverge_from_the_inputs_let_the_job_run_again() {
+    let site = Mpi::Open.site_with("mpi/other_branch.c -fopenmp").with_variable("OMP_NUM_THREADS", "2");
+    site.run("relive record -o T -- $MPIRUN -n 1 ./guest").expect_code(0);
+    let again = site.run("relive replay T").expect_code(0);
+    expect_message(&again, &["on the real MPI library, because its threads do not replay from the inputs"]);
+    assert_eq!(again.text(), "0 entries\n");
+    let at_once = site.run("relive replay T").expect_code(0);
+    assert_eq!((at_once.text(), messages(&at_once).len()), (again.text(), 1), "{}", at_once.stderr);
 }
 
 fn constructs_of_gcc_replay(mpi: Mpi) {
@@ -36,10 +62,10 @@ fn constructs_of_clang_replay(mpi: Mpi) {
 
 fn tasks_and_races_replay_at_the_level_that_record_names(mpi: Mpi) {
     let site = site(mpi, "gcc", "-O1");
-    let advised = site.run("relive record -q -o A -- $MPIRUN -n 2 ./guest tasks").expect_code(0);
+    let advised = site.run("relive record --order-only -q -o A -- $MPIRUN -n 2 ./guest tasks").expect_code(0);
     expect_message(&advised, &["rank 0 uses OpenMP tasks", "--level atomics", "--level serial"]);
     for _ in 0..repetitions(1, RECORDINGS_LONG) {
-        let recorded = site.run("rm -rf T; relive record --level atomics -o T -- $MPIRUN -n 2 ./guest tasks");
+        let recorded = site.run("rm -rf T; relive record -o T -- $MPIRUN -n 2 ./guest tasks");
         for order in ["timestamps", "the derived order"] {
             let replayed = site.run("relive replay T").expect_code(0);
             assert_eq!((replayed.text(), messages(&replayed).len()), (recorded.text(), 0), "by {order}");
@@ -96,7 +122,7 @@ fn a_race_between_openmp_threads_is_found_from_an_order_trace() {
     let place = format!("openmp.c:{} writes unguarded", line_of("mpi/openmp.c", "/* race */"));
     for compiler in ["gcc", "clang"] {
         let site = site(Mpi::Mpich, compiler, "-O1");
-        site.run("relive record -o T -- $MPIRUN -n 2 ./guest unread-race").expect_code(0);
+        site.run("relive record --order-only -o T -- $MPIRUN -n 2 ./guest unread-race").expect_code(0);
         let found = site.run("relive races --rank 1 T").expect_code(66).text();
         let found = found.split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(found.contains(&place) || found.contains(&place.replace("writes", "reads")), "{compiler}: {found}");

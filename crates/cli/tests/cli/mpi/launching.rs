@@ -45,16 +45,30 @@ fn a_program_without_a_launcher_is_one_rank() {
 fn ranks_on_two_hosts_write_to_local_folders_that_are_joined() {
     let site = Mpi::Open.site_with("mpi/receives.c");
     let on_two_hosts = |line: &str| site.run(&format!("\"$GUESTS\"/mpi/two_hosts.sh {line}"));
-    let launcher =
-        "$MPIRUN --mca plm_rsh_agent $PWD/remote --mca pml ob1 --mca btl tcp,self --host 10.0.0.1:2,10.0.0.2:2 -n 4";
+    let launcher = "$MPIRUN -x RELIVE_MPI_BUDGET --mca plm_rsh_agent $PWD/remote --mca pml ob1 --mca btl tcp,self --host 10.0.0.1:2,10.0.0.2:2 -n 4";
     let rank = "sh -c 'exec relive record -o on-$(hostname) -- ./guest'";
     let recorded = on_two_hosts(&format!("{launcher} {rank}")).expect_code(0).text();
     assert_eq!(site.run("ls on-beta | grep rank").text(), "rank-2\nrank-3\n");
+    let copies_of_libc = site.run("stat -c %i on-beta/*/libc.so* | sort | uniq -c").text();
+    assert!(copies_of_libc.trim().starts_with("2 ") && copies_of_libc.lines().count() == 1, "{copies_of_libc}");
     site.run("mkdir T && cp -r on-alpha/* T && cp -r on-beta/* T").expect_code(0);
     let stats = site.stats("T");
     assert_eq!([&stats["ranks"][1]["host"], &stats["ranks"][2]["host"]], ["alpha", "beta"]);
-    assert_eq!(on_two_hosts("relive replay T").expect_code(0).text(), recorded);
-    assert_eq!(site.run("$MPIRUN -n 4 relive replay T").expect_code(0).text(), recorded);
+    for replay in ["relive replay T", "$MPIRUN -n 4 relive replay T"] {
+        assert_eq!(site.run(replay).expect_code(0).text(), recorded, "{replay}");
+    }
+    site.run("rm -rf on-*; cp -r T on-alpha; cp -r T on-beta").expect_code(0);
+    let on_library = "relive replay --allow-rebuilt T".to_owned();
+    let (shared, apart) =
+        (format!("{launcher} relive replay T"), format!("{launcher} sh -c 'exec relive replay on-$(hostname)'"));
+    for (replay, runs_again) in [(on_library, true), (shared, false), (apart, true)] {
+        let replayed = on_two_hosts(&replay).expect_code(0);
+        assert_eq!(
+            (replayed.text(), replayed.stderr.contains("real MPI library")),
+            (recorded.clone(), runs_again),
+            "{replay}"
+        );
+    }
 }
 
 #[test(full)]

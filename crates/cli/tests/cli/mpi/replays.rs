@@ -5,25 +5,26 @@ use relive_testing::long;
 use relive_testing::mpi::Mpi;
 use relive_testing::needs;
 use relive_testing::repetitions;
-use relive_testing::site::{Site, expect_message};
+use relive_testing::site::{Site, expect_message, messages};
 
 const REPLAYS_LONG: usize = 20;
 
-/// Records `command` twice, replays the first recording, and then replays only its rank 0, which prints all the output.
+/// Records `command` as an order trace and by default, and replays each in every way. Rank 0 prints all the output.
 fn check(site: &Site, command: &str) -> String {
     let record =
         |options: &str| site.run(&format!("relive record {options} -- $MPIRUN -n 3 {command}")).expect_code(0).text();
-    let first = record("-o T");
-    // The second recording is self-contained, so that it serves two checks.
-    let second = record("--messages -o M");
+    let (first, second) = (record("--order-only -o O"), record("-o T"));
     assert_ne!(first, second, "two recordings of {command} differ");
-    assert_eq!(site.run("relive replay M").expect_code(0).text(), second, "the self-contained replay of {command}");
+    let replayed = site.run("relive replay --rank 0,1,2 T").expect_code(0);
+    assert_eq!((replayed.text(), messages(&replayed)), (second.clone(), vec![]), "{command} from its inputs");
     for number in 1..=repetitions(1, REPLAYS_LONG) {
-        let replayed = site.run("relive replay T").expect_code(0);
-        assert_eq!(replayed.text(), first, "replay {number} of {command}: {}", replayed.line);
-        expect_message(&replayed, &["reads and writes its files again"]);
+        for (replay, recorded) in [("relive replay O", &first), ("relive replay --allow-rebuilt T", &second)] {
+            let replayed = site.run(replay).expect_code(0);
+            assert_eq!(&replayed.text(), recorded, "replay {number} of {command}: {}", replayed.line);
+            expect_message(&replayed, &["reads and writes its files again"]);
+        }
     }
-    assert_eq!(site.run("relive replay --rank 0 T").expect_code(0).text(), first, "rank 0 of {command} alone");
+    assert_eq!(site.run("relive replay --rank 0 O").expect_code(0).text(), first, "rank 0 of {command} alone");
     first
 }
 
@@ -71,7 +72,7 @@ fn threads_and_callbacks_at_the_serial_level(mpi: Mpi) {
 fn deterministic_calls_and_failed_tests_take_no_room(mpi: Mpi) {
     let site = mpi.site_with("mpi/polls.c");
     let rank_0 = |name: &str, arguments: &str| {
-        site.run(&format!("relive record -o {name} -- $MPIRUN -n 2 ./guest {arguments}")).expect_code(0);
+        site.run(&format!("relive record --order-only -o {name} -- $MPIRUN -n 2 ./guest {arguments}")).expect_code(0);
         let stats = site.stats(name);
         ["log_bytes", "failed_tests", "wildcards"].map(|key| stats["ranks"][0][key].as_u64().expect("a count"))
     };

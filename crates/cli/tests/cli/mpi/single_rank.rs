@@ -64,7 +64,7 @@ fn a_self_contained_rank_needs_no_input_file() {
 
 fn requests_that_share_a_handle_fill_their_own_buffers(mpi: Mpi) {
     let site = mpi.site_with("mpi/at_once.c");
-    site.run("relive record -o T -- $MPIRUN -n 2 ./guest && relive record --messages -o M -- $MPIRUN -n 2 ./guest")
+    site.run("relive record --order-only -o T -- $MPIRUN -n 2 ./guest && relive record -o M -- $MPIRUN -n 2 ./guest")
         .expect_code(0);
     for replay in ["relive replay --rank 0 T", "relive replay --rank 0 M"] {
         assert_eq!(site.run(&format!("touch file; {replay}")).expect_code(0).text(), "mean 3, peak 5\n", "{replay}");

@@ -5,7 +5,8 @@ use relive_testing::site::expect_message;
 
 fn a_file_of_the_recording_is_named_and_the_advice_works(mpi: Mpi) {
     let site = mpi.site_with("mpi/own_output.c");
-    site.run("relive record -o T -- $MPIRUN -n 2 ./guest && echo precious >run.log && cp run.log copy").expect_code(0);
+    site.run("relive record --order-only -o T -- $MPIRUN -n 2 ./guest && echo precious >run.log && cp run.log copy")
+        .expect_code(0);
     let diverged = site.run("relive replay --rank 0 T").expect_code(125);
     expect_message(&diverged, &["/run.log was created by the recording"]);
     assert!(!diverged.stderr.contains("data race"), "{}", diverged.stderr);
@@ -17,7 +18,8 @@ fn a_file_of_the_recording_is_named_and_the_advice_works(mpi: Mpi) {
 
 fn a_team_keeps_its_size_on_fewer_processors(mpi: Mpi) {
     let site = mpi.site_with("mpi/team_size.c -fopenmp");
-    site.run("unset OMP_NUM_THREADS; relive record -o T -- $MPIRUN --bind-to none -n 2 ./guest").expect_code(0);
+    site.run("unset OMP_NUM_THREADS; relive record --order-only -o T -- $MPIRUN --bind-to none -n 2 ./guest")
+        .expect_code(0);
     let one = "taskset -c $(taskset -pc $$ | sed 's/.*[ ,-]//')";
     assert_eq!(
         site.run(&format!("{one} relive replay --rank 1 T && relive replay --rank 1 T")).expect_code(0).text(),
@@ -36,7 +38,7 @@ fn wildcard_receives_take_less_than_two_bits_each() {
 for (int i = 0; i < 200000; i++) if (rank) MPI_Send(&i, 1, MPI_INT, 0, 0, MPI_COMM_WORLD);\n\
 else MPI_Recv(&n, 1, MPI_INT, MPI_ANY_SOURCE, 0, MPI_COMM_WORLD, MPI_STATUS_IGNORE);\nMPI_Finalize(); }\n",
     );
-    let line = "$MPICC -o many many.c && relive record -o T -- $MPIRUN -n 2 ./many && relive replay T && cat T/rank-0/p* | wc -c";
+    let line = "$MPICC -o many many.c && relive record --order-only -o T -- $MPIRUN -n 2 ./many && relive replay T && cat T/rank-0/p* | wc -c";
     let bytes: u32 = site.run(line).expect_code(0).text().trim().parse().unwrap();
     assert!(bytes < 200_000 / 4, "{bytes}");
 }

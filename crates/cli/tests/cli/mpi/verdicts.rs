@@ -7,7 +7,7 @@ use relive_testing::timed::TOOL_FAILED;
 #[test(full)]
 fn output_in_pieces_is_checked_and_a_bad_address_is_only_an_error() {
     let site = Mpi::Mpich.site_with("mpi/parser.c");
-    for line in ["seq 10000 >numbers; relive record -o T -- $MPIRUN -n 1 ./guest", "relive replay T"] {
+    for line in ["seq 10000 >numbers; relive record --order-only -o T -- $MPIRUN -n 1 ./guest", "relive replay T"] {
         assert_eq!(site.run(line).expect_code(0).text(), "sum 50005000\n");
     }
     let other = site.run("sed -i 1s/1/2/ numbers; relive replay T");
@@ -17,7 +17,8 @@ fn output_in_pieces_is_checked_and_a_bad_address_is_only_an_error() {
 #[test(full)]
 fn other_output_is_a_divergence_unless_the_launch_explains_it() {
     let site = Mpi::Mpich.site_with("mpi/verdicts.c");
-    site.run("PALS_APID=first relive record -o T -- $MPIRUN -prepend-rank -n 2 ./guest output").expect_code(0);
+    site.run("PALS_APID=first relive record --order-only -o T -- $MPIRUN -prepend-rank -n 2 ./guest output")
+        .expect_code(0);
     let elsewhere = "hostname localhost; PALS_APID=second relive replay T";
     let text = site.run(elsewhere).expect_code(0).text();
     assert!(text.contains("on localhost") && text.contains("application second"), "{text}");
@@ -35,7 +36,8 @@ fn other_output_is_a_divergence_unless_the_launch_explains_it() {
 #[test(full)]
 fn what_a_child_writes_to_a_pipe_inside_the_rank_is_no_output() {
     let site = Mpi::Mpich.site();
-    site.run("echo a > file; relive record -o T -- $MPIRUN -n 2 sh -c 'word=$(cat file); echo done'").expect_code(0);
+    site.run("echo a > file; relive record --order-only -o T -- $MPIRUN -n 2 sh -c 'word=$(cat file); echo done'")
+        .expect_code(0);
     assert_eq!(site.run("echo b > file; relive replay T").expect_code(0).text(), "done\ndone\n");
 }
 
@@ -51,7 +53,8 @@ fn a_descendant_with_the_same_pid_leaves_the_exit_handlers_of_the_library_to_the
 
 fn only_the_padding_of_long_double_may_differ(mpi: Mpi) {
     let site = mpi.site_with("mpi/verdicts.c");
-    site.run("relive record -o T -- $MPIRUN -n 2 ./guest padding && touch file && relive replay T").expect_code(0);
+    site.run("relive record --order-only -o T -- $MPIRUN -n 2 ./guest padding && touch file && relive replay T")
+        .expect_code(0);
     let replayed = site.run("touch more; relive replay T").expect_code(TOOL_FAILED);
     expect_message(&replayed, &["MPI_Bcast, received other data"]);
 }
@@ -83,7 +86,8 @@ fn a_rank_that_replays_alone_must_send_the_recorded_data() {
 #[test(full)]
 fn damaged_hashes_of_the_output_are_named() {
     let site = Mpi::Mpich.site();
-    site.run("relive record -o T -- $MPIRUN -n 2 echo hi && truncate -s 8 T/rank-0/stdout.lines").expect_code(0);
+    site.run("relive record --order-only -o T -- $MPIRUN -n 2 echo hi && truncate -s 8 T/rank-0/stdout.lines")
+        .expect_code(0);
     expect_message(&site.run("relive replay T").expect_code(TOOL_FAILED), &["rank-0/stdout.lines is damaged"]);
     site.run("relive replay --allow-other-data T").expect_code(0);
 }
@@ -95,7 +99,8 @@ fn the_last_words_of_a_rank_and_its_fields_are_compared(mpi: Mpi) {
         ("abort-stderr", 3, r#"standard error differs from the recording: "counts 11 1""#),
     ];
     for (kind, code, report) in cases {
-        site.run(&format!("rm -f file; relive record -o {kind} -- $MPIRUN -n 2 ./guest {kind}")).expect_code(code);
+        site.run(&format!("rm -f file; relive record --order-only -o {kind} -- $MPIRUN -n 2 ./guest {kind}"))
+            .expect_code(code);
         site.run(&format!("relive replay {kind}")).expect_code(code);
         let replayed = site.run(&format!("touch file; relive replay {kind}")).expect_code(TOOL_FAILED);
         // The report may follow the rank's unfinished line.

@@ -8,13 +8,18 @@ use super::JobTrace;
 use relive_processes::binary_id;
 use relive_processes::private_folder;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File};
+use std::fs;
 use std::io::ErrorKind;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const PREFIX: &str = ".replay-";
+/// A symbolic link, which gets its name and its text in one step.
 const FAILED: &str = "failed";
+/// For how long a rank waits to see all others. Then their hosts share no folder.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL: Duration = Duration::from_millis(20);
 /// A board that has not changed for this long was left by a replay that was killed.
 const STALE: Duration = Duration::from_hours(168);
 
@@ -74,6 +79,11 @@ impl Board {
         let host = binary_id::host().name;
         let is_local = trace.manifests().iter().all(|manifest| manifest.host.name == host);
         let parent = if is_local { cache } else { trace.folder() };
+        Self::at(Self::folder_in(parent, name), trace.size())
+    }
+
+    /// The folder in `parent` for the board with this `name`. Removes stale boards there.
+    pub fn folder_in(parent: &Path, name: &str) -> PathBuf {
         for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
             let age =
                 entry.metadata().and_then(|metadata| metadata.modified()).ok().and_then(|time| time.elapsed().ok());
@@ -81,7 +91,7 @@ impl Board {
                 let _ = fs::remove_dir_all(entry.path());
             }
         }
-        Self::at(parent.join(format!("{PREFIX}{}", name.replace('/', "-"))), trace.size())
+        parent.join(format!("{PREFIX}{}", name.replace('/', "-")))
     }
 
     /// The board's folder.
@@ -105,15 +115,47 @@ impl Board {
         (0..self.size).map(|rank| serde_json::from_slice(&fs::read(self.folder.join(rank.to_string())).ok()?).ok())
     }
 
-    /// Tells all ranks to give up. Returns `false` if another rank did so first; that rank reports the reason.
-    pub fn fail(&self) -> bool {
+    /// Publishes that `rank` is here, and returns whether all others have done so within a while.
+    pub fn is_shared_by_all(&self, rank: u32) -> bool {
+        self.publish(rank, &Status::default());
+        let end = Instant::now() + ARRIVAL_TIMEOUT;
+        while !self.statuses().all(|status| status.is_some()) {
+            if Instant::now() > end {
+                return false;
+            }
+            std::thread::sleep(POLL);
+        }
+        true
+    }
+
+    /// Publishes that `rank` has replayed all that it will.
+    pub fn leave(&self, rank: u32) {
+        self.publish(rank, &Status { stage: Stage::Done, ..Status::default() });
+    }
+
+    /// Waits until the ranks that are visible have left. An MPI launcher kills all ranks when one exits with an error.
+    pub fn wait_for_others(&self) {
+        while self.statuses().any(|status| status.is_some_and(|status| status.stage != Stage::Done)) {
+            std::thread::sleep(POLL);
+        }
+    }
+
+    /// Tells all ranks to give up, because `rank` has failed. Returns `false` if another rank did so first; that rank
+    /// reports the reason.
+    pub fn fail(&self, rank: u32) -> bool {
         self.create();
-        !File::create_new(self.folder.join(FAILED)).is_err_and(|error| error.kind() == ErrorKind::AlreadyExists)
+        let created = symlink(rank.to_string(), self.folder.join(FAILED));
+        !created.is_err_and(|error| error.kind() == ErrorKind::AlreadyExists)
+    }
+
+    /// The rank that has called [`Board::fail`] first.
+    pub fn failed_rank(&self) -> Option<u32> {
+        fs::read_link(self.folder.join(FAILED)).ok()?.to_str()?.parse().ok()
     }
 
     /// Whether some rank has called [`Board::fail`].
     pub fn has_failed(&self) -> bool {
-        self.folder.join(FAILED).exists()
+        self.failed_rank().is_some()
     }
 
     /// Whether all ranks have replayed their whole recording in `trace`, as far as this host can see.

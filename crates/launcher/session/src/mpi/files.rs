@@ -1,4 +1,4 @@
-//! The files that the ranks of an order trace have used ([`relive_trace::mpi::files`]), and how they differ now.
+//! The files that the ranks of a job have used ([`relive_trace::mpi::files`]), and how they differ now.
 
 use super::JobTrace;
 use relive_processes::private_folder;
@@ -9,13 +9,14 @@ use relive_trace::mpi::files::{NAME, Use, flag};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::SystemTime;
 
 /// Each rank of a replay reads the lists of this many ranks, and its own.
 const RANKS_MAX: u32 = 64;
@@ -29,6 +30,33 @@ pub(crate) fn share(file: &File, shared: &[AtomicU8; COPY_PATH_BYTES]) {
 /// Makes the rank list its files in its `folder`, as long as the result stays open.
 pub(crate) fn start_list(folder: &Path, shared: &[AtomicU8; COPY_PATH_BYTES]) -> io::Result<File> {
     private_folder::create_file(&folder.join(NAME)).inspect(|file| share(file, shared))
+}
+
+/// The size and the modification time of the file at `path`. A folder has neither, because any new entry changes them.
+fn version_of(path: &Path) -> Option<[u64; 2]> {
+    let found = fs::metadata(path).ok()?;
+    let modified_ns = found.mtime().wrapping_mul(1_000_000_000).wrapping_add(found.mtime_nsec()).cast_unsigned();
+    Some(if found.is_file() { [found.len(), modified_ns] } else { [0; 2] })
+}
+
+/// Appends to the list in a rank's `folder` the present state of the files that the rank has written.
+pub(crate) fn note_end(folder: &Path) {
+    let Ok(list) = fs::read(folder.join(NAME)) else { return };
+    let time_ns = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64;
+    let (mut rest, mut added) = (list.as_slice(), Vec::new());
+    while !rest.is_empty() {
+        // Nothing can follow an entry that is incomplete.
+        let Some(Use { flags, path, .. }) = Use::take(&mut rest) else { return };
+        if flags & flag::WRITES != 0 {
+            let version = version_of(Path::new(OsStr::from_bytes(path)));
+            let [bytes, modified_ns] = version.unwrap_or_default();
+            let flags = flag::AT_END | if version.is_some() { flag::EXISTS } else { 0 };
+            added.extend(Use { time_ns, bytes, modified_ns, flags, path }.head());
+            added.extend(path);
+        }
+    }
+    // Without these entries a replay only notices outputs that are missing.
+    let _ = File::options().append(true).open(folder.join(NAME)).and_then(|mut file| file.write_all(&added));
 }
 
 /// How a file differs from what the recording found.
@@ -60,6 +88,18 @@ struct Found {
     version: Option<[u64; 2]>,
     /// The bits of [`flag`] of all uses up to the first that writes.
     flags: u32,
+    /// The same as `version` after the job, if that is known.
+    at_end: Option<AtEnd>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct AtEnd(Option<[u64; 2]>);
+
+impl Found {
+    /// Whether the job has changed the file, as far as is known.
+    fn is_output(&self) -> bool {
+        self.flags & flag::WRITES != 0 && self.at_end.is_none_or(|AtEnd(version)| version != self.version)
+    }
 }
 
 /// The files of a job.
@@ -81,11 +121,14 @@ impl UsedFiles {
         let mut files = Self::default();
         for Use { bytes, modified_ns, flags, path, .. } in uses {
             let version = (flags & flag::EXISTS != 0).then_some([bytes, modified_ns]);
-            let found = files
-                .0
-                .entry(Path::new(OsStr::from_bytes(path)).components().collect())
-                .or_insert(Found { version, flags });
-            if found.flags & flag::WRITES == 0 {
+            let found = files.0.entry(Path::new(OsStr::from_bytes(path)).components().collect()).or_insert(Found {
+                version,
+                flags,
+                at_end: None,
+            });
+            if flags & flag::AT_END != 0 {
+                found.at_end = Some(AtEnd(version));
+            } else if found.flags & flag::WRITES == 0 {
                 found.flags |= flags;
             }
         }
@@ -96,9 +139,7 @@ impl UsedFiles {
     #[must_use]
     pub fn changed(&self) -> Vec<Changed> {
         let compare = |(path, found): (&PathBuf, &Found)| {
-            let now = fs::metadata(path).ok().map(|it| {
-                [it.len(), it.mtime().wrapping_mul(1_000_000_000).wrapping_add(it.mtime_nsec()).cast_unsigned()]
-            });
+            let now = version_of(path);
             let change = match (found.version, now) {
                 _ if found.flags & flag::LOOKS == 0 => return None,
                 (None, Some(_)) => Change::Created,
@@ -115,6 +156,22 @@ impl UsedFiles {
         changed
     }
 
+    /// Whether a file that the job wrote is missing or has changed, while the others are as the recording found them.
+    #[must_use]
+    pub fn lacks_only_outputs(&self) -> bool {
+        let is_lost = |(path, found): (&PathBuf, &Found)| match found.at_end {
+            Some(AtEnd(version)) => version.is_some() && version_of(path) != version,
+            None => version_of(path).is_none(),
+        };
+        self.0.iter().filter(|(_, found)| found.is_output()).any(is_lost) && self.has_same_inputs()
+    }
+
+    /// Whether the files that the job has not changed are as the recording found them.
+    #[must_use]
+    pub fn has_same_inputs(&self) -> bool {
+        self.changed().iter().all(|file| self.0[&file.path].is_output())
+    }
+
     /// Runs `replay`, and then removes the outputs that it has created, over which the next replay would trip. Files that
     /// were there before stay.
     pub fn without_new_outputs<T>(&self, replay: impl FnOnce() -> T) -> T {
@@ -125,7 +182,7 @@ impl UsedFiles {
             self.0.iter().filter(|(path, found)| is_created(found) && is_absent(path)).map(|(path, _)| path).collect();
         let inodes: Vec<u64> =
             self.0.keys().filter_map(|path| fs::symlink_metadata(path).ok()).map(|it| it.ino()).collect();
-        let started = std::time::SystemTime::now() - std::time::Duration::from_millis(20);
+        let started = SystemTime::now() - std::time::Duration::from_millis(20);
         let result = replay();
         // The job may have renamed an older file to such a name.
         let is_new = |it: fs::Metadata| {
@@ -145,7 +202,7 @@ mod tests {
     #[test]
     fn a_file_of_the_kernel_has_not_changed() {
         let changed = |bytes| {
-            let found = Found { version: Some([bytes, 1]), flags: flag::LOOKS | flag::READS };
+            let found = Found { version: Some([bytes, 1]), flags: flag::LOOKS | flag::READS, at_end: None };
             UsedFiles([("/proc/mounts".into(), found)].into()).changed().len()
         };
         assert_eq!([changed(0), changed(1)], [0, 1]);

@@ -5,7 +5,6 @@ use object::{LittleEndian, Object, ObjectSymbol, ReadCache, elf};
 use relive_processes::launch;
 use relive_processes::procfs::{self, ancestors, variables_of, words_of};
 use relive_sys::linux::syscall::{file_stat, write};
-use relive_trace::manifest::Rank;
 use rustix::fs::FileType;
 use rustix::process::getppid;
 use rustix::thread::sched_getaffinity;
@@ -101,20 +100,13 @@ impl Member {
     /// A name for the [`super::Board`] of this run. Launchers reuse the names of their jobs, so the time at which the
     /// launcher started is part of it, if all ranks can see that.
     pub fn board_name(&self) -> String {
-        let launcher = if local_ranks() == self.size { super::launcher::ancestor() } else { None };
+        let launcher = if self.is_job_local() { super::launcher::ancestor() } else { None };
         format!("{}-{}", self.job, launcher.and_then(|(pid, _)| procfs::start_time(pid)).unwrap_or_default())
     }
 
-    /// The description for a manifest.
-    pub(crate) fn described(&self) -> Rank {
-        Rank {
-            rank: self.rank,
-            size: self.size,
-            job: self.job.clone(),
-            derived: false,
-            terminated: false,
-            processors: None,
-        }
+    /// Whether the launcher says that all ranks run on this host.
+    pub fn is_job_local(&self) -> bool {
+        local_ranks() == self.size
     }
 
     /// How many ranks on this host share one processor, rounded up.

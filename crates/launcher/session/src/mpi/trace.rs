@@ -3,16 +3,18 @@
 
 use super::{JobError, Launcher, Member};
 use relive_processes::launch::supervise::Outcome;
-use relive_processes::private_folder;
+use relive_processes::{binary_id, private_folder};
 use relive_store::data_file::Series;
 use relive_sys::linux::constants;
 use relive_trace::job::{self, JOB, Job};
 use relive_trace::manifest::{self, Manifest};
+use relive_trace::mpi::marks;
 use relive_trace::recording::{End, Recording};
-use std::fs::{self};
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
+use std::{fs, iter};
 
 /// The trace of a job, in which every rank is present.
 #[derive(Debug)]
@@ -174,9 +176,72 @@ impl JobTrace {
         (rank < self.size()).then(|| job::rank_folder(&self.folder, rank)).ok_or_else(absent)
     }
 
+    /// Whether every rank's trace has its inputs.
+    pub fn has_inputs(&self) -> bool {
+        self.manifests.iter().all(|manifest| manifest.environment_recorded)
+    }
+
+    /// Whether every rank's trace has its inputs, and also what an order trace has.
+    pub fn holds_order(&self) -> bool {
+        self.manifests.iter().all(Manifest::holds_order)
+    }
+
+    fn has_mark(&self, rank: u32, name: &str) -> bool {
+        job::rank_folder(&self.folder, rank).join(name).exists()
+    }
+
+    /// Whether the trace of `rank` lacks payloads, which a replay of their senders supplies.
+    pub fn has_gaps(&self, rank: u32) -> bool {
+        self.has_mark(rank, marks::GAPS)
+    }
+
+    /// Whether the recorded trace of `rank` can be replayed without the other ranks.
+    pub fn replays_alone(&self, rank: u32) -> bool {
+        self.manifests.get(rank as usize).is_some_and(|manifest| manifest.environment_recorded)
+            && (!self.has_gaps(rank) || self.has_mark(rank, marks::REGENERATED))
+    }
+
     /// Whether every rank can be replayed on its own.
     pub fn is_self_contained(&self) -> bool {
-        self.manifests.iter().all(|manifest| manifest.environment_recorded)
+        (0..self.size()).all(|rank| self.replays_alone(rank))
+    }
+
+    /// Whether a trace with inputs can also be replayed on the real library, given an MPI launcher.
+    pub fn can_run_again(&self) -> bool {
+        self.holds_order()
+            && self.manifests.iter().all(|manifest| manifest.folder.as_path().is_dir())
+            && !(0..self.size()).any(|rank| self.has_mark(rank, marks::WINDOWS))
+    }
+
+    /// Whether threads of OpenMP or `OpenBLAS` may have run in parallel. A data race among them can spoil a replay from the
+    /// inputs, which repeats their waits, and yet not one on the real library.
+    pub fn has_thread_pools(&self) -> bool {
+        self.folder.join(marks::WARNED).exists() || self.manifests.iter().any(|it| it.level == manifest::Level::Atomics)
+    }
+
+    /// Whether [`Self::refute_inputs`] was called.
+    pub fn are_inputs_refuted(&self) -> bool {
+        self.folder.join(marks::INPUTS_REFUTED).exists()
+    }
+
+    /// Notes that only a replay on the real library has matched the recording. Otherwise the next one finds that out again.
+    pub fn refute_inputs(&self) {
+        let _ = private_folder::create_file(&self.folder.join(marks::INPUTS_REFUTED));
+    }
+
+    /// Whether the programs and their libraries are still the recorded builds.
+    pub fn has_same_programs(&self) -> bool {
+        let files = self.manifests.iter().flat_map(|manifest| iter::once(&manifest.program).chain(&manifest.libraries));
+        let by_path: BTreeMap<_, _> = files.map(|file| (file.path.as_path(), file)).collect();
+        by_path.into_iter().all(|(path, file)| binary_id::is_same(file, path))
+    }
+
+    /// Notes how the ranks of this host have left the files that they wrote. Their own recorders may have been killed.
+    pub fn note_outputs(&self) {
+        let host = binary_id::host().name;
+        for (rank, _) in (0..).zip(&self.manifests).filter(|(_, manifest)| manifest.host.name == host) {
+            super::files::note_end(&job::rank_folder(&self.folder, rank));
+        }
     }
 
     /// The launcher that starts the job again.
@@ -276,7 +341,8 @@ pub fn create_rank_folder(folder: &Path, member: &Member) -> Result<PathBuf, Job
     private_folder::create_all(folder).map_err(fail)?;
     let names =
         fs::read_dir(folder).map_err(fail)?.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned());
-    let has_others = names.into_iter().any(|name| !name.starts_with("rank-") && !name.contains(JOB));
+    let is_of_job = |name: &str| name.starts_with("rank-") || name.contains(JOB) || name == marks::WARNED;
+    let has_others = names.into_iter().any(|name| !is_of_job(&name));
     let earlier =
         job::ranks_in(folder).first().and_then(|&rank| Manifest::read(&job::rank_folder(folder, rank)).ok()?.mpi);
     if has_others || earlier.is_some_and(|rank| (rank.size, &rank.job) != (member.size, &member.job)) {

@@ -15,7 +15,7 @@ use relive_store::data_file::{self, Series};
 use relive_store::ring::Ring;
 use relive_trace::control::{IN_USE, mode};
 use relive_trace::interference::{Interference, Kind};
-use relive_trace::manifest::{CutOff, FileEntry, Manifest, State};
+use relive_trace::manifest::{CutOff, FileEntry, MANIFEST, Manifest, State};
 use relive_trace::reader::{self, DataFile};
 use relive_trace::recording::inputs_name;
 use std::collections::BTreeSet;
@@ -150,6 +150,10 @@ pub(crate) fn finish(
     manifest.inputs.extend(inputs.into_iter().map(entry));
     let entries: Vec<_> = data.into_iter().map(entry).collect();
     manifest.files.clone_from(&entries);
+    // A test that writes to the trace's folder may have used the manifest's name.
+    if folder.join(MANIFEST).exists() && Manifest::read(folder).is_err() {
+        std::fs::rename(folder.join(MANIFEST), folder.join(format!("{MANIFEST}.of-test")))?;
+    }
     manifest.write(folder)?;
     let is_order_of_rank = manifest.mpi.is_some() && !manifest.environment_recorded;
     let least = if is_order_of_rank { compression::RANK_BYTES_MIN } else { compression::BYTES_MIN };

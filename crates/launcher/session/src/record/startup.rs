@@ -4,7 +4,6 @@
 mod go_test;
 
 use super::RecordOptions;
-use crate::mpi::files;
 use crate::mpi::without_memory_hooks;
 use relive_control_block::control_block::ControlBlock;
 use relive_control_block::limits;
@@ -16,7 +15,6 @@ use relive_processes::restrictions::{self, Restricted};
 use relive_store::data_file::{self, Series};
 use relive_trace::manifest::Level;
 use std::ffi::OsString;
-use std::fs::File;
 use std::path::Path;
 
 /// The program's environment, unless that is the launcher's own.
@@ -72,22 +70,4 @@ pub(crate) fn check_started(
         Outcome::Exited(code) => format!("the program exited with {code} first; check the limit on memory (ulimit -v)"),
     });
     Err(NotLoaded { path: program.path.clone(), why })
-}
-
-/// Opens the files that the rank of an order trace reaches through its launcher.
-pub(super) fn files_of_rank(
-    options: &RecordOptions<'_>,
-    member: &crate::mpi::Member,
-    shared: &relive_trace::control::rank::Rank,
-) -> std::io::Result<Vec<File>> {
-    let mut open = Vec::new();
-    // A path may hold a redacted value.
-    if !options.environment && options.redacted.is_empty() {
-        open.push(files::start_list(options.folder, &shared.used_files)?);
-    }
-    if let Some(folder) = options.chaos.and_then(|chaos| chaos.plan.choices.as_ref()) {
-        let choices = File::open(Path::new(folder).join(member.rank.to_string()));
-        open.extend(choices.inspect(|file| files::share(file, &shared.choices)));
-    }
-    Ok(open)
 }

@@ -57,19 +57,26 @@ impl Replayer {
     /// [`ReplayError`] if the rank could not be started or the derived trace could not be written.
     pub fn run_rank(&self, options: &RankOptions<'_>, conclude: impl FnOnce(&Ending)) -> Result<Ending, ReplayError> {
         let blocked = BlockedSignals::new()?;
-        let peers = Peers::new(options.trace, options.member, options.board, options.derives);
+        // Only a recording has the events of a trace with inputs, so that is always followed by one.
+        let is_discarded = self.recording.manifest.holds_order() && !options.derives;
+        let derives = options.derives || is_discarded;
+        let peers = Peers::new(options.trace, options.member, options.board, derives);
         let (arguments, environment) = (self.arguments(), mpi::environment_for_replay(self.environment()));
-        let mut environment = if options.derives { mpi::without_memory_hooks(environment) } else { environment };
+        let mut environment = if derives { mpi::without_memory_hooks(environment) } else { environment };
         mpi::processors::add_thread_count(&self.recording.manifest, &mut environment);
-        let folder = self.folder.join(format!("{DERIVING}{}", std::process::id()));
+        let folder = if is_discarded {
+            options.board.folder().join(format!("rank-{}", options.member.rank))
+        } else {
+            self.folder.join(format!("{DERIVING}{}", std::process::id()))
+        };
         let failed = |cause| ReplayError::Derive { folder: self.folder.clone(), cause };
-        let derived = options.derives.then(|| self.begin_derived(&folder, &environment, options.version));
+        let derived = derives.then(|| self.begin_derived(&folder, &environment, options));
         let derived = derived.transpose().map_err(failed)?;
         let (shared, series) = match &derived {
             Some(manifest) => (self.prepare_derived(&folder, manifest)?, Series::Recorded),
             None => (self.prepare(&Policy::Timestamps, 0)?, Series::Derived),
         };
-        configure(&shared, options);
+        configure(&shared, options, is_discarded);
         mpi::processors::install(&self.recording.manifest, &shared.control().rank.processors);
         let checks_output =
             !self.rebuilt && !self.allow.other_data && !self.recording.manifest.quirks().lacks_sent_data_checks;
@@ -96,7 +103,7 @@ impl Replayer {
         conclude(&ending);
         let is_faithful = matches!(ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_));
         // The trace must be complete before the other ranks may end, because the MPI launcher then kills this process.
-        let derived = if is_faithful { derived } else { None };
+        let derived = if is_faithful && !is_discarded { derived } else { None };
         let kept = derived.map(|manifest| {
             let killed = run.recorded().filter(|outcome| matches!(outcome, Outcome::Killed(_)));
             let outcome = if let Ending::AsRecorded(outcome) = ending { Some(outcome) } else { killed };
@@ -111,6 +118,7 @@ impl Replayer {
         }
         watched.kill();
         kill_all(&shared);
+        drop(service);
         let _ = fs::remove_dir_all(&folder);
         kept.transpose().map_err(failed)?;
         Ok(ending)
@@ -140,10 +148,17 @@ impl Replayer {
         Ending::Diverged(Box::new(report))
     }
 
-    /// Tells the runtime how to compare the data of MPI calls.
+    /// Tells the runtime about its rank, and how to compare the data of MPI calls.
     pub(super) fn configure_checks(&self, shared: &ControlBlock) {
         let rank = &shared.control().rank;
-        rank.number.store(self.recording.manifest.mpi.as_ref().map_or(0, |rank| rank.rank), Relaxed);
+        if let Some(recorded) = &self.recording.manifest.mpi {
+            rank.number.store(recorded.rank, Relaxed);
+            rank.size.store(recorded.size, Relaxed);
+        }
+        rank.options.fetch_or(self.order_options, Relaxed);
+        if let Some(spool) = &self.spool {
+            spool.install(&rank.spool);
+        }
         if self.allow.other_data {
             rank.options.fetch_or(option::ANY_DATA, Relaxed);
         }
@@ -165,11 +180,11 @@ impl Replayer {
         &self,
         folder: &Path,
         environment: &[(OsString, OsString)],
-        version: &str,
+        options: &RankOptions<'_>,
     ) -> io::Result<Manifest> {
         let recorded = &self.recording.manifest;
         let program = relive_processes::binary_id::describe(recorded.program.path.as_path())?;
-        let mut manifest = Manifest::new(version, program, recorded.command.clone(), recorded.folder.clone());
+        let mut manifest = Manifest::new(options.version, program, recorded.command.clone(), recorded.folder.clone());
         let pair = |(name, value): &(OsString, OsString)| (Text::from(name.clone()), Text::from(value.clone()));
         manifest.environment = environment.iter().map(pair).collect();
         let libraries =
@@ -180,7 +195,7 @@ impl Replayer {
         // The order trace lacks what happens inside a thread pool, which a rank that replays alone must repeat.
         let mut logs =
             (0..self.recording.thread_count()).filter_map(|index| self.recording.thread(index)?.mpi.as_ref());
-        if self.recording.thread_count() > 1 && logs.any(Log::has_thread_pool) {
+        if options.derives && self.recording.thread_count() > 1 && logs.any(Log::has_thread_pool) {
             manifest.level = Level::Serial;
         }
         manifest.accesses.clone_from(&recorded.accesses);
@@ -224,11 +239,12 @@ impl Replayer {
     }
 }
 
-fn configure(shared: &ControlBlock, options: &RankOptions<'_>) {
+fn configure(shared: &ControlBlock, options: &RankOptions<'_>, is_discarded: bool) {
     let rank = &shared.control().rank;
     let yields = if options.member.ranks_per_processor() > 1 { option::YIELD } else { 0 };
     let fails = if options.trace.failed_in_call() == Some(options.member.rank) { option::FAILS_IN_CALL } else { 0 };
-    rank.options.fetch_or(yields | fails, Relaxed);
+    let discards = if is_discarded { option::IS_DISCARDED } else { 0 };
+    rank.options.fetch_or(yields | fails | discards, Relaxed);
     rank.hold.store(options.trace.has_failed().into(), Relaxed);
 }
 

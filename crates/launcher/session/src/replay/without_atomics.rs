@@ -28,7 +28,7 @@ impl Replayer {
         before: &Replayed,
         output: Option<&mut (dyn Write + Send)>,
     ) -> Result<Option<Replayed>, ReplayError> {
-        if self.is_solved() || !self.recording.can_drop_atomics() {
+        if self.is_solved() || !self.recording.can_drop_atomics() || !self.can_retry() {
             return Ok(None);
         }
         let opened = Self::open(&self.folder, &self.runtime, self.allow)?;

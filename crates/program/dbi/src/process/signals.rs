@@ -16,7 +16,7 @@
 //! builds the frame on the right stack.
 
 use super::protection::signal_stack;
-use super::{Process, SIGNALS};
+use super::{Process, SIGNALS, native_threads};
 use crate::context_switch::kernel_boundary::{self, Location};
 use crate::engine::{Arrival, Engine};
 use crate::host::{Host, read_own_memory, write_own_memory};
@@ -63,6 +63,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
     /// Interposes the translator's handlers on those that are already installed.
     pub(super) fn interpose_handlers(&self) {
         self.process.has_handlers.store(true, Ordering::Relaxed);
+        native_threads::HANDLERS.store(self.process.handlers.as_ptr().expose_provenance(), Ordering::Release);
         for number in 1..SIGNALS {
             let mut action = [0usize; ACTION_WORDS];
             // SAFETY: the kernel writes the action, four words.
@@ -290,11 +291,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         block_all_signals();
         area.context = engine.interrupted_context(program, area);
         engine.host.process_dies();
-        relive_sys::linux::signal::restore_default_action(number as u32);
-        signal::queue(syscall::getpid(), syscall::gettid(), info);
-        syscall::set_signal_mask(!(1 << (number - 1)));
-        // Not reached: the pending signal is delivered as soon as it is unblocked.
-        syscall::exit_group(128 + number as u32)
+        native_threads::die(number, info)
     }
 
     /// Sets up the spill area so that the thread continues in the program's handler. Runs on the translator stack.

@@ -13,7 +13,7 @@ use crate::libc_state::{ForkSafeLock, thread_mode};
 use crate::real::{Real, are_all_looked_up, interceptor_of, look_up_all};
 use crate::variadic::{Call, entry, steps};
 use crate::{module, newer};
-use core::ffi::{CStr, c_char};
+use core::ffi::{CStr, c_char, c_int};
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
 use relive_rt::gate::operation::Action;
@@ -123,6 +123,9 @@ impl Operation {
 /// Slots of [`Call::own`]. [`steps!`] expects the return address in the first one.
 const RETURN: usize = 0;
 const INSIDE: usize = 1;
+/// The program's arguments of `dl_iterate_phdr`.
+const CALLBACK: usize = 2;
+const DATA: usize = 3;
 
 type Running = Call<Operation>;
 
@@ -154,6 +157,10 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
         if call.subject.loads {
             steering().loading_begins();
         }
+        if core::ptr::eq(section, &raw const IMAGES) && call.own[INSIDE] != 0 && steering().hides_modules() {
+            [call.own[CALLBACK], call.own[DATA]] = [call.frame.args[0], call.frame.args[1]];
+            [call.frame.args[0], call.frame.args[1]] = [show_module as *const () as usize, (&raw mut *call).addr()];
+        }
         if !are_all_looked_up() && !is_from_sanitizer(call.frame.pc) {
             look_up_all();
         }
@@ -163,6 +170,29 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
     call.frame.unwatch();
     end(call);
     0
+}
+
+/// glibc's `struct dl_phdr_info`.
+#[derive(Clone, Copy)]
+#[repr(C)]
+struct ModuleInfo {
+    bias: usize,
+    path: usize,
+    segments: usize,
+    count: u16,
+    rest: [usize; 4],
+}
+
+/// Passes a module on to the program's callback, as far as the steering shows it.
+unsafe extern "C" fn show_module(info: &ModuleInfo, _size: usize, call: &Running) -> c_int {
+    type Callback = unsafe extern "C" fn(&ModuleInfo, usize, usize) -> c_int;
+    let shown = match steering().shown_segments(info.segments) {
+        Some([]) => return 0,
+        Some(segments) => ModuleInfo { segments: segments.as_ptr().addr(), count: segments.len() as u16, ..*info },
+        None => *info,
+    };
+    // SAFETY: the program has passed this callback and its data.
+    unsafe { core::mem::transmute::<usize, Callback>(call.own[CALLBACK])(&shown, size_of_val(&shown), call.own[DATA]) }
 }
 
 /// Whether gcc's `AddressSanitizer` makes the call at `pc`, as it does while it initialises itself. A failed lookup

@@ -202,6 +202,10 @@ fn act_by_default(info: &Info) {
     install::reset(info.number);
     if !is_fault(info) {
         syscall::tgkill(syscall::getpid(), syscall::gettid(), info.number as u32);
+    } else if relive_rt::state::control::has_flag(relive_trace::control::flag::ATOMICS) {
+        // An ordered instruction that faults again would be one more event. So the signal arrives at the return.
+        syscall::block_signals();
+        relive_sys::linux::signal::queue(syscall::getpid(), syscall::gettid(), info);
     }
 }
 

@@ -99,7 +99,7 @@ pub(crate) fn prepare(frame: &mut Frame, start: usize, attributes: Object, real:
     }
     preinit_before_threads();
     real::look_up_all();
-    steering().before_thread();
+    steering().before_thread(frame.pc);
     match lifecycle::before_create(frame.pc) {
         Creation::Unknown => {}
         Creation::Fails(error) => {

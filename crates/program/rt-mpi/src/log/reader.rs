@@ -33,7 +33,7 @@ pub(super) struct Reader {
 
 fn is_in_order(entry: &Entry<'_>) -> bool {
     let is_of_openmp = matches!(entry, Entry::LastPosition(_) | Entry::After { .. } | Entry::Marked(_));
-    !is_of_openmp && !matches!(entry, Entry::Match(..) | Entry::Cancelled(_) | Entry::Failed { .. })
+    !is_of_openmp && !matches!(entry, Entry::Match(..) | Entry::Cancelled(_) | Entry::Failed { .. } | Entry::Ordered(_))
 }
 
 impl Reader {

@@ -10,7 +10,7 @@ use relive_mpi_table::{Argument, Family};
 fn creator(name: &str) -> Option<(Argument, Argument)> {
     match name {
         "Win_create" => Some((4, 5)),
-        "Win_allocate" => Some((3, 5)),
+        "Win_allocate" | "Win_allocate_shared" => Some((3, 5)),
         "Win_create_dynamic" => Some((1, 2)),
         "File_open" => Some((0, 4)),
         _ => None,

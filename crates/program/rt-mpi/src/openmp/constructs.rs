@@ -7,7 +7,7 @@
 use super::functions::{self, Fork, Function};
 use super::order::{Last, may_have_waited};
 use super::{Binding, Runtime, is_in_team, logs_locks, order, unordered};
-use crate::{Role, contained, per_thread, role};
+use crate::{Role, contained, per_thread, records_order, role};
 use core::mem::transmute;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_order::Kind;
@@ -17,6 +17,7 @@ use relive_rt::state::thread;
 use relive_sys::interpose::wrappers::Frame;
 use relive_sys::linux::syscall;
 use relive_sys::sync::lock::{Guard, Lock};
+use relive_trace::control::flag;
 use relive_trace::mpi::position;
 
 /// libomp blocks a thread that is seven `nowait` loops ahead, so each of those loops needs a lock of its own.
@@ -84,7 +85,7 @@ pub(super) unsafe fn next_function(binding: &Binding, frame: &mut Frame) -> usiz
     unsafe {
         match binding.function {
             Function::Parallel(fork) if frame.calls == 0 => return begin_region(binding, fork, frame),
-            Function::Parallel(_) => return end_region((*scratch::<Team>(frame)).outer),
+            Function::Parallel(_) => return end_region(&mut *scratch(frame)),
             Function::GccBody | Function::ClangBody if frame.calls == 0 => return begin_body(binding, frame),
             Function::GccBody | Function::ClangBody => {
                 if is_in_team() {
@@ -139,11 +140,14 @@ fn pass_and_wait(pc: usize) {
 }
 
 /// The thread that began a region no longer waits for its team.
-fn end_region(outer: Member) -> usize {
+fn end_region(team: &mut Team) -> usize {
+    // Only a recording uses the locks, and the program may read the rest of its stack.
+    team.singles = Lock::new(Last::NONE);
+    team.loops = [const { Lock::new(Last::NONE) }; LOOP_LOCKS];
     if takes_part() {
         per_thread().openmp.order.get().inspect(|order| order.store_position(0));
     }
-    leave(outer)
+    leave(team.outer)
 }
 
 unsafe fn begin_region(binding: &Binding, fork: Fork, frame: &mut Frame) -> usize {
@@ -243,7 +247,7 @@ unsafe fn in_team(binding: &Binding, frame: &mut Frame, saved: &mut Saved) -> us
 #[inline]
 fn compete(object: &'static Lock<Last>, pc: usize, saved: &mut Saved) {
     order().begin_call(pc);
-    if role() == Role::RecordOrder {
+    if records_order() {
         saved.held = Some(object.lock());
     }
 }
@@ -280,7 +284,7 @@ fn describe_lock(binding: &Binding, frame: &Frame) {
 }
 
 fn has_locked(address: usize) -> usize {
-    if role() == Role::RecordOrder {
+    if records_order() {
         order().record_at(address);
     } else {
         order().publish();
@@ -289,21 +293,21 @@ fn has_locked(address: usize) -> usize {
 }
 
 fn test_lock(binding: &Binding, frame: &Frame, lock: functions::Lock) -> usize {
-    let is_recording = role() == Role::RecordOrder;
+    let is_imposed = role() == Role::ReplayOrder || control::has_flag(flag::GUIDED);
     if frame.calls == 0 {
         let mut succeeds = order().begin_access(frame.pc);
-        if role().is_contained() {
+        if control::has_flag(flag::GUIDED) {
             succeeds = contained::exchange_flag(succeeds);
         }
-        if is_recording || succeeds {
+        if !is_imposed || succeeds {
             return binding.real;
         }
     } else if frame.result as u32 != 0 {
-        if is_recording {
+        if records_order() {
             order().mark();
         }
         return has_locked(address_of(lock, binding, frame));
-    } else if !is_recording {
+    } else if is_imposed {
         // It is this thread's turn, but the last one still holds the lock.
         syscall::sched_yield();
         return binding.real;

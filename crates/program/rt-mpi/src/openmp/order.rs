@@ -4,7 +4,7 @@
 //! to come after that (Netzer 1993). Timestamps would make a replay wait for all threads. That deadlocks if one of them
 //! spins on an atomic load, which relive does not see.
 
-use crate::{Role, lifecycle, log, role, turn_slot};
+use crate::{Role, holds_order, lifecycle, log, records_order, role, turn_slot};
 use alloc::boxed::Box;
 use core::cell::{Cell, RefCell};
 use core::sync::atomic::Ordering::Relaxed;
@@ -15,7 +15,7 @@ use relive_rt::gate::replay::{self, turn};
 use relive_rt::state::{checked_memory, control, slow_path, thread};
 use relive_sys::abi::tls;
 use relive_sys::linux::syscall;
-use relive_trace::control::TurnSlot;
+use relive_trace::control::{TurnSlot, flag};
 use relive_trace::mpi::entry::{Decoder, Entry};
 use relive_trace::mpi::position::{self, Known};
 
@@ -56,6 +56,10 @@ pub(super) fn may_have_waited() {
     match role() {
         Role::RecordOrder => slow_path::raise(slow_path::MAY_HAVE_WAITED),
         Role::ReplayOrder => replay::joined(),
+        // At the other levels the waits of the runtime have timestamps.
+        _ if !holds_order() || control::has_flag(flag::GUIDED | flag::ATOMICS) => {}
+        Role::RecordContained => slow_path::raise(slow_path::MAY_HAVE_WAITED),
+        Role::ReplayContained => replay::joined(),
         _ => {}
     }
 }
@@ -98,7 +102,7 @@ impl Order {
             entries: RefCell::new(Decoder::new(&[])),
             last_position: Cell::new(u64::MAX),
         });
-        if role() == Role::RecordOrder {
+        if records_order() {
             order.stored_position.set(log::append_last_position());
         } else if order.slot.is_some() {
             order.entries.replace(log::entries());

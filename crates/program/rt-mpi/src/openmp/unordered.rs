@@ -1,9 +1,10 @@
 //! The lines with which a recording says that it cannot order a part of the program's OpenMP code.
 
 use super::order;
-use crate::{Role, role};
+use crate::{Role, records_order, role};
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use relive_rt::state::{control, log, thread};
 use relive_sys::linux::constants::neg_errno;
@@ -11,25 +12,34 @@ use relive_sys::linux::syscall;
 use relive_sys::sync::lock::Lock;
 use relive_trace::control::flag;
 use relive_trace::control::rank::unseen;
-
-/// The file in the job's folder that the rank creates which prints [`DOUBT`]. A large job would repeat it for each rank.
-const MARK: &[u8] = b"/../unordered-atomics\0";
+use relive_trace::mpi::marks;
 
 /// The line about the first file whose constructs may not all be ordered. It matters only once a team runs.
 static DOUBT: Lock<Option<String>> = Lock::new(None);
 static HAS_DOUBT: AtomicBool = AtomicBool::new(false);
 
+/// Takes the launcher's warning, if it cannot promise that the OpenMP threads of a self-contained trace replay.
+pub(crate) fn start() {
+    let rank = &control::control_block().rank;
+    let length = rank.text_len.load(Relaxed) as usize;
+    if role() == Role::RecordContained && length > 0 {
+        let line: Vec<u8> = rank.text.iter().take(length).map(|byte| byte.load(Relaxed)).collect();
+        *DOUBT.lock() = Some(String::from_utf8_lossy(&line).into_owned());
+        HAS_DOUBT.store(true, Relaxed);
+    }
+}
+
 /// The calling thread uses a construct that an order trace does not order.
 #[cold]
 pub(super) fn construct(what: &str) {
     static HAS_SAID: AtomicBool = AtomicBool::new(false);
-    if role() != Role::RecordOrder {
+    if !records_order() {
         return;
     }
     if thread::current_if_known().is_some() {
         order().note_unordered_work();
     }
-    if !HAS_SAID.load(Relaxed) && !HAS_SAID.swap(true, Relaxed) {
+    if role() == Role::RecordOrder && !HAS_SAID.load(Relaxed) && !HAS_SAID.swap(true, Relaxed) {
         let rank = control::control_block().rank.number.load(Relaxed);
         log::line(format_args!(
             "rank {rank} uses OpenMP {what}, which an order trace does not order; if the replay diverges, record with \
@@ -70,9 +80,23 @@ pub(super) fn team_runs() {
 
 #[cold]
 fn say_doubt() {
-    let Some(line) = DOUBT.lock().take() else { return };
+    let line = DOUBT.lock().take();
+    line.inspect(|line| say_once_for_job(line));
+}
+
+/// Called when `OpenBLAS` creates a thread in a default recording. Its threads wait for each other on plain variables.
+pub(crate) fn openblas_starts() {
+    if !control::has_flag(flag::QUIET) {
+        say_once_for_job(
+            "the threads of OpenBLAS run in parallel, so their replay may diverge; --level serial always replays",
+        );
+    }
+}
+
+/// A large job would repeat the line for each rank.
+fn say_once_for_job(line: &str) {
     let control = control::control_block();
-    let path = [&control.folder[..control.folder_len as usize], MARK].concat();
+    let path = [&control.folder[..control.folder_len as usize], b"/../", marks::WARNED.as_bytes(), b"\0"].concat();
     let opened = syscall::open(&path, syscall::O_WRONLY | syscall::O_CREATE_NEW);
     if let Ok(descriptor) = u32::try_from(opened) {
         syscall::close(descriptor);

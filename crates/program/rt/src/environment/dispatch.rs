@@ -366,6 +366,9 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
             replayed::publish_if_done();
         } else {
             crate::gate::record::catch_up_with_tsc_trap(thread);
+            if number == SETRLIMIT || number == PRLIMIT64 && arguments[2] != 0 {
+                denied::note_tight_limit();
+            }
         }
         scheduler::after_syscall(thread, number, &arguments, result);
         show(Some(result));

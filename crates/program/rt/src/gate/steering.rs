@@ -9,7 +9,7 @@ use crate::gate::imposed::Attempt;
 use crate::state::thread::Thread;
 use alloc::vec::Vec;
 use relive_order::Kind;
-use relive_sys::image::loaded::Module;
+use relive_sys::image::loaded::{Module, Segment};
 
 // SAFETY: each front defines the symbol with this type, and never changes it.
 unsafe extern "Rust" {
@@ -46,8 +46,8 @@ pub trait Steering: Sync {
     /// `thread` must be the calling thread, and the only one.
     unsafe fn forked(&self, _thread: &Thread) {}
 
-    /// The program is about to create a thread.
-    fn before_thread(&self) {}
+    /// The program is about to create a thread, by a call that returns to `pc`.
+    fn before_thread(&self, _pc: usize) {}
 
     /// Chooses the index of a new thread in a recording.
     fn index_of_child(&self, _parent: u32, _child_number: u32) -> Option<u32> {
@@ -140,6 +140,16 @@ pub trait Steering: Sync {
     /// All loaded modules; none if nothing steers this process.
     fn loaded_modules(&self) -> Vec<Module> {
         Vec::new()
+    }
+
+    /// Whether `dl_iterate_phdr` must ask [`Self::shown_segments`].
+    fn hides_modules(&self) -> bool {
+        false
+    }
+
+    /// The program headers that the program sees in place of those at `address`, if any. None hide their module.
+    fn shown_segments(&self, _address: usize) -> Option<&'static [Segment]> {
+        None
     }
 
     /// The calling thread enters `dlopen` or `dlclose`.

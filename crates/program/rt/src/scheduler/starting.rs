@@ -49,10 +49,16 @@ pub(crate) fn before_thread(thread: &Thread) {
     }
 }
 
-/// Called before `MPI_Init`. The library may create threads there, so this is the last trigger that can count.
+/// Called before `MPI_Init`, unless the level is chosen at the program's own first thread. The library may create threads
+/// there, so this is the last trigger that can count.
 pub fn before_library_threads(thread: &Thread) {
     consider(thread, || control::has_flag(flag::SERIAL) || launcher_wants_serial(answer::FIRST_THREAD));
     HAS_LIBRARY_THREADS.store(true, Relaxed);
+}
+
+/// Called before `MPI_Init` otherwise. The library's threads then stay native if the process is translated later.
+pub fn before_native_threads() {
+    relive_dbi::allow_native_threads();
 }
 
 /// Called at the end of the runtime's start-up in a new image, with the program's arguments.
@@ -93,7 +99,7 @@ fn begin_debugging() {
 
 /// Brings the process, which has one thread, into the translator. Returns whether that has succeeded.
 fn translate() -> bool {
-    // SAFETY: the process has one thread.
+    // SAFETY: the process has one thread, besides those of `before_native_threads`.
     let Err(why) = (unsafe { dbi::begin_scheduled() }) else { return true };
     messages::line(format_args!("the serial level cannot translate process {}: {why}", control::pid()));
     unsupported::refuse("a process without the translator", 0);

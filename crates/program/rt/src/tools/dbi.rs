@@ -168,7 +168,7 @@ pub(crate) fn is_scheduled() -> bool {
 /// Translates everything that the process runs after this call returns, unless it is translated already.
 ///
 /// # Safety
-/// The calling thread must be the only one of the process.
+/// The calling thread must be the only one of the process, besides [native ones](relive_dbi::allow_native_threads).
 pub(crate) unsafe fn begin_scheduled() -> Result<(), Error> {
     if !IS_TRANSLATED.load(Ordering::Relaxed) {
         // SAFETY: guaranteed by the caller. A recording of the environment dispatches system calls.

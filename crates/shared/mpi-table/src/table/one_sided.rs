@@ -1,10 +1,8 @@
 //! One-sided communication: every function that creates or needs a window.
 
-use super::row::{blocking, elements, local, nonblocking, refused, row};
-use crate::function::Output::{Handle, Int, String, Word};
+use super::row::{blocking, elements, local, nonblocking, row};
+use crate::function::Output::{Count, Handle, Int, String, Word};
 use crate::function::{Amount, Argument, Buffer, Class, Function, Output, Ranks, Window};
-
-const SHARED: &str = "other ranks store into a shared window at times that are not recorded";
 
 const fn on_window(name: &'static str, what: Window, outputs: &'static [Output]) -> Function {
     row(name, Class::Window(what), outputs)
@@ -35,7 +33,7 @@ pub(super) const ROWS: &[Function] = &[
     access("Rget_accumulate", 6, 11, &[elements(3, 4, 5), Handle(12)]).with_large_form(),
     nonblocking("Rput", 8, &[Handle(8)]).with_large_form(),
     on_window("Win_allocate", Window::Allocate, &[Word(4), Handle(5)]).with_large_form(),
-    refused("Win_allocate_shared", SHARED).with_large_form(),
+    on_window("Win_allocate_shared", Window::AllocateShared, &[Word(4), Handle(5)]).with_large_form(),
     on_window("Win_attach", Window::Attach, &[]),
     local("Win_call_errhandler", &[]),
     complete("Win_complete", None, 0),
@@ -61,7 +59,7 @@ pub(super) const ROWS: &[Function] = &[
     local("Win_set_errhandler", &[]),
     blocking("Win_set_info", &[]),
     local("Win_set_name", &[]),
-    refused("Win_shared_query", SHARED).with_large_form(),
+    local("Win_shared_query", &[Word(2), Count(3), Word(4)]).with_large_form(),
     blocking("Win_start", &[]),
     blocking("Win_sync", &[]),
     on_window("Win_test", Window::Test, &[Int(1)]),

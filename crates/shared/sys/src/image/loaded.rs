@@ -205,6 +205,36 @@ impl Module {
         });
     }
 
+    /// Spoils the names of the module's `STB_GNU_UNIQUE` symbols of C++, or restores them. The dynamic linker binds every
+    /// module to the first definition of such a name, whatever its scope.
+    ///
+    /// # Safety
+    /// No module that is loaded while they are hidden may need these symbols.
+    pub unsafe fn hide_unique_symbols(&self, are_hidden: bool) {
+        const STB_GNU_UNIQUE: u8 = 10;
+        let (from, to) = if are_hidden { (b'_', b'^') } else { (b'^', b'_') };
+        // SAFETY: entries of the mapped symbol table.
+        let unique = || self.symbols().filter(|symbol| unsafe { (*symbol.entry).info } >> 4 == STB_GNU_UNIQUE);
+        let names = || unique().map(|symbol| symbol.name.as_ptr().expose_provenance());
+        let (Some(first), Some(last)) = (names().min(), names().max()) else { return };
+        self.while_writable(first..last + 1, || {
+            for start in names().map(|name| name as *mut u8) {
+                // SAFETY: a byte of the string table, which is writable now.
+                unsafe {
+                    if start.read() == from {
+                        start.write(to);
+                    }
+                }
+            }
+        });
+    }
+
+    /// The module's program headers, changed so that none describes writable data.
+    pub fn segments_without_data(&self) -> impl Iterator<Item = Segment> {
+        let kept = self.segments.iter().filter(|segment| segment.kind != PT_GNU_RELRO);
+        kept.map(|segment| Segment { flags: segment.flags & !PF_WRITE, ..*segment })
+    }
+
     /// Changes what this module's references to symbols lead to, where `replacement` names another address. It gets the
     /// symbol's name and the present address, which is not yet the symbol's if the reference is bound lazily.
     ///

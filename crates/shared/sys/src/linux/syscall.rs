@@ -166,6 +166,16 @@ pub fn set_owners_mode(fd: u32) {
     unsafe { syscall6(number::FCHMOD, fd as usize, 0o600, 0, 0, 0, 0) };
 }
 
+/// Frees the disk space of a part of a file, which then reads as zeros. Not all file systems can.
+pub fn punch_hole(fd: u32, part: core::ops::Range<u64>) {
+    /// `FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE`
+    const MODE: usize = 3;
+    // SAFETY: no memory is involved.
+    unsafe {
+        syscall6(number::FALLOCATE, fd as usize, MODE, part.start as usize, (part.end - part.start) as usize, 0, 0)
+    };
+}
+
 /// Opens a path given as bytes with a final zero, close-on-exec, mode 0600.
 ///
 /// # Panics

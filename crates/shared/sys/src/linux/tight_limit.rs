@@ -1,9 +1,9 @@
 //! The resource limits under which a test could fail only because it is recorded.
 //!
-//! What the runtime takes counts against the limits of the recorded process. A limit on file size needs no check: it
-//! only ends the recording.
+//! What the runtime takes counts against the limits of the recorded process. A limit on file size only ends the
+//! recording, unless it leaves no room for the note that says so.
 
-use super::syscall::{address_space_limit, data_limit, descriptor_limit};
+use super::syscall::{address_space_limit, data_limit, descriptor_limit, file_limit};
 use core::fmt;
 
 /// The translator reserves 4 GiB. A test that may use sixteen times as much is unlikely to miss them.
@@ -20,6 +20,8 @@ pub enum TightLimit {
     Data,
     /// `RLIMIT_NOFILE`.
     Descriptors,
+    /// An `RLIMIT_FSIZE` of zero.
+    FileSize,
 }
 
 impl TightLimit {
@@ -31,6 +33,8 @@ impl TightLimit {
             Some(Self::Data)
         } else if descriptor_limit() < DESCRIPTORS_MIN {
             Some(Self::Descriptors)
+        } else if file_limit()[0] == 0 {
+            Some(Self::FileSize)
         } else {
             None
         }
@@ -45,6 +49,7 @@ impl fmt::Display for TightLimit {
                 write!(out, "relive's memory would count against its limit (ulimit -v) of under {gib} GiB")
             }
             Self::Data => write!(out, "relive's memory would count against its limit (ulimit -d) of under {gib} GiB"),
+            Self::FileSize => write!(out, "relive's files would count against its limit (ulimit -f) of zero"),
             Self::Descriptors => {
                 write!(out, "relive's files would count against its limit (ulimit -n) of under {DESCRIPTORS_MIN}")
             }

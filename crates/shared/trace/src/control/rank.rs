@@ -18,13 +18,23 @@ pub const FILE_LIMIT_MIN: u64 = 4 << 30;
 pub struct Rank {
     /// The rank's number by the MPI launcher's environment.
     pub number: AtomicU32,
+    /// The number of ranks.
+    pub size: AtomicU32,
     /// Bits of [`option`].
     pub options: AtomicU32,
+    /// With [`option::HAS_BUDGET`]: how many bytes of large payloads the rank stores.
+    pub budget: AtomicU64,
+    /// In a recording: the size that the [regenerated payloads](crate::mpi::marks::REGENERATED) will have.
+    pub regenerated_bytes: AtomicU64,
+    /// In a replay of all ranks from their inputs.
+    pub spool: Spool,
     /// Futex. While it is 1, a rank that has made all its recorded MPI calls only makes progress for its peers. The
     /// launcher sets it in the replay of a job that failed, so that no rank dies before the others have caught up.
     pub hold: AtomicU32,
     /// 1 once the process that uses MPI has made, or is inside, its last recorded MPI call.
     pub reached_end: AtomicU32,
+    /// In a recording: 1 once an OpenMP runtime or `OpenBLAS` is about to create a thread.
+    pub starts_pool: AtomicU32,
     /// Bits of [`chaos`].
     pub chaos: AtomicU32,
     /// For standard output and standard error.
@@ -43,8 +53,28 @@ pub struct Rank {
     pub processors: Processors,
     /// Bytes used of `text`.
     pub text_len: AtomicU32,
-    /// What differed, for [`super::cause::MPI`].
+    /// What differed, for [`super::cause::MPI`]. In a recording: the warning for when an OpenMP team first runs.
     pub text: [AtomicU8; TEXT_BYTES],
+}
+
+/// How a replaying rank reaches the [spool](crate::mpi::spool), and how it waits there.
+#[derive(Debug)]
+#[repr(C)]
+pub struct Spool {
+    /// The terminated path of the folder, or zeros.
+    pub folder: [AtomicU8; COPY_PATH_BYTES],
+    /// The terminated path of the file in which the rank keeps what it receives, or zeros.
+    pub kept: [AtomicU8; COPY_PATH_BYTES],
+    /// How many threads wait for a payload.
+    pub receivers_waiting: AtomicU32,
+    /// How many wait because they are far ahead of a receiver.
+    pub senders_waiting: AtomicU32,
+    /// Counts the waits of both kinds that have ended.
+    pub finished_waits: AtomicU64,
+    /// The launcher increments this to let waiting senders go on, if no rank can otherwise.
+    pub releases: AtomicU32,
+    /// 1 once the launcher has found that all ranks wait for payloads.
+    pub is_stuck: AtomicU32,
 }
 
 /// The copy of one output stream: a file of [`OUTPUT_BYTES_MAX`] that all processes of the rank map and append to.
@@ -130,6 +160,14 @@ pub mod option {
     pub const BEFORE_COMPLETE_REQUESTS: u32 = 32;
     /// It has [`crate::Quirks::orders_fewer_openmp_atomics`].
     pub const BEFORE_ALL_OPENMP_ATOMICS: u32 = 64;
+    /// The trace that is written, followed or replayed has the inputs, and also what an order trace has.
+    pub const HOLDS_ORDER: u32 = 128;
+    /// The recording leaves large payloads out once it has stored [`super::Rank::budget`].
+    pub const HAS_BUDGET: u32 = 256;
+    /// Nobody will replay the trace that is derived, so it needs no messages.
+    pub const IS_DISCARDED: u32 = 512;
+    /// The trace that is written or followed does not say which of its events an order trace has.
+    pub const LACKS_THREAD_ORDER: u32 = 1024;
 }
 
 /// What the launcher does about the hashes of a rank's output.

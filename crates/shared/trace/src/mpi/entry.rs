@@ -77,6 +77,11 @@ pub enum Entry<'a> {
     },
     /// After this step, a compare-and-swap failed or the test of an OpenMP lock succeeded.
     Marked(u64),
+    /// In a trace with inputs: after this many events that only order inputs, the thread took one that an order trace
+    /// has too.
+    Ordered(u64),
+    /// In a trace with inputs: a post had this number among those of all threads.
+    Posted(u32),
     /// The thread is about to call `MPI_Abort`.
     Abort {
         /// The error code.
@@ -102,6 +107,8 @@ const ABORT: u8 = 0xC8;
 const LAST_POSITION: u8 = 0xC9;
 const AFTER: u8 = 0xCA;
 const MARKED: u8 = 0xCB;
+const ORDERED: u8 = 0xCC;
+const POSTED: u8 = 0xCD;
 const NUMBER: u8 = 0xD0;
 const FAILED_SHORT: u8 = 0xE0;
 /// The operand of a code that carries one in its low bits.
@@ -192,6 +199,8 @@ impl Context {
                 out.byte(AFTER).unsigned(step).unsigned(thread.into()).unsigned(other_step)
             }
             Entry::Marked(step) => out.byte(MARKED).unsigned(step),
+            Entry::Ordered(skipped) => out.byte(ORDERED).unsigned(skipped),
+            Entry::Posted(number) => out.byte(POSTED).unsigned(number.into()),
             Entry::Abort { code, time_ms } => out.byte(ABORT).signed(code).unsigned(time_ms),
         }
         .length
@@ -266,6 +275,8 @@ impl<'a> Decoder<'a> {
             LAST_POSITION => Entry::LastPosition(u64::from(self.word()?) | u64::from(self.word()?) << 32),
             AFTER => Entry::After { step: self.unsigned()?, thread: self.narrow()?, other_step: self.unsigned()? },
             MARKED => Entry::Marked(self.unsigned()?),
+            ORDERED => Entry::Ordered(self.unsigned()?),
+            POSTED => Entry::Posted(self.narrow()?),
             ABORT => Entry::Abort { code: self.int()?, time_ms: self.unsigned()? },
             NUMBER..FAILED_SHORT => {
                 let (series, change) = (code - NUMBER, self.signed()?);

@@ -120,8 +120,15 @@ fn the_rank_in_a_manifest_is_optional_and_covered_by_the_checksum() {
     let parse = |json: &str| Manifest::parse(json.as_bytes(), Path::new("manifest.json")).map_err(|it| it.problem);
     let mut manifest = crate::model::manifest();
     assert!(!manifest.to_json().unwrap().contains("\"mpi\""), "checksums of older manifests depend on its absence");
-    manifest.mpi =
-        Some(Rank { rank: 1, size: 2, job: "id".to_owned(), derived: true, terminated: false, processors: None });
+    manifest.mpi = Some(Rank {
+        rank: 1,
+        size: 2,
+        job: "id".to_owned(),
+        derived: true,
+        terminated: false,
+        holds_order: true,
+        processors: None,
+    });
     let json = manifest.to_json().unwrap();
     assert_eq!(parse(&json).unwrap(), manifest);
     assert!(matches!(parse(&json.replace("\"rank\": 1", "\"rank\": 0")), Err(Problem::Corrupt(Fault::Checksum))));

@@ -59,6 +59,8 @@ fn entries() -> impl Strategy<Value = Entry<'static>> {
         1 => any::<(u8, u32, u32)>().prop_map(|(family, rank, size)| Entry::Init { family, rank, size }),
         1 => numbers().prop_map(Entry::LastPosition),
         1 => numbers().prop_map(Entry::Marked),
+        1 => numbers().prop_map(Entry::Ordered),
+        1 => any::<u32>().prop_map(Entry::Posted),
         1 => (numbers(), any::<u32>(), numbers())
             .prop_map(|(step, thread, other_step)| Entry::After { step, thread, other_step }),
         1 => (ints(), numbers()).prop_map(|(code, time_ms)| Entry::Abort { code, time_ms }),
@@ -110,7 +112,7 @@ fn a_head_is_stored_in_the_order_of_its_fields() {
 
 /// One entry for each row of the schema's table, in its order: the row's name, the entry, and its bytes at the
 /// start of a log.
-pub(crate) fn examples() -> [(&'static str, Entry<'static>, &'static [u8]); 19] {
+pub(crate) fn examples() -> [(&'static str, Entry<'static>, &'static [u8]); 21] {
     let call = Signature { function: 0x0403_0201, peer: Signature::ANY, tag: 2, count: 64 };
     [
         ("match, source", matched(None, 0, 63, 0), &[0x3F]),
@@ -130,6 +132,8 @@ pub(crate) fn examples() -> [(&'static str, Entry<'static>, &'static [u8]); 19] 
         ("last position", Entry::LastPosition(258), &[0xC9, 2, 1, 0, 0, 0, 0, 0, 0]),
         ("after", Entry::After { step: 3, thread: 1, other_step: 4 }, &[0xCA, 3, 1, 4]),
         ("marked", Entry::Marked(2), &[0xCB, 2]),
+        ("ordered", Entry::Ordered(3), &[0xCC, 3]),
+        ("posted", Entry::Posted(4), &[0xCD, 4]),
         ("number", Entry::Number { series: 15, value: -3 }, &[0xDF, 5]),
         ("failed, short", Entry::Failed { passed: 31, count: 1 }, &[0xFF, 1]),
     ]

@@ -77,6 +77,7 @@ fn the_constants_are_as_published() {
     assert_eq!(value("schedule flag"), layout::SCHEDULE_LOG.to_string());
     assert_eq!(value("MPI call"), format!("{:04X}", record::MPI));
     assert_eq!(value("MPI callback"), format!("{:04X}", record::CALLBACK));
+    assert_eq!(value("MPI offer"), format!("{:04X}", record::OFFER));
     assert_eq!(value("no thread"), format!("{:08X}", layout::NONE));
 }
 
@@ -197,6 +198,7 @@ fn the_members_of_a_job_and_a_rank_are_as_published() {
     let job = Job { chaos: Some(Chaos::default()), ..job.unwrap() };
     assert_eq!(published("job.json"), members(serde_json::to_value(job).unwrap()));
     let processors = Some(relive_trace::manifest::Processors { allowed: vec![0], online: 1, configured: 1 });
-    let rank = Rank { rank: 0, size: 1, job: String::new(), derived: false, terminated: false, processors };
+    let rank =
+        Rank { rank: 0, size: 1, job: String::new(), derived: false, terminated: false, holds_order: true, processors };
     assert_eq!(published("A rank's manifest"), members(serde_json::to_value(rank).unwrap()));
 }

@@ -9,5 +9,5 @@ mkdir -p /tmp/demo
 mpicc.mpich -g -O1 -pthread ${5-} -o "/tmp/demo/$3" "$here/../../../../../guests/mpi/$3.c"
 cd /tmp/demo
 unshare -n -u sh -c 'ip link set lo up; hostname demo; exec "$@"' sh \
-    env -i PATH=/usr/bin:/bin HOME=/tmp/demo "$1" record -o "$here/$2" -- mpiexec.mpich -n "$4" "./$3" \
+    env -i PATH=/usr/bin:/bin HOME=/tmp/demo "$1" record --order-only -o "$here/$2" -- mpiexec.mpich -n "$4" "./$3" \
     >"$here/$2.stdout"

@@ -135,3 +135,10 @@ pub(crate) fn pretend_filter(number: usize, arguments: &[usize; 6]) -> isize {
         _ => EINVAL,
     }
 }
+
+/// Called when the program has set a resource limit. What the runtime takes counts against that.
+pub(super) fn note_tight_limit() {
+    if let Some(limit) = relive_sys::linux::tight_limit::TightLimit::current() {
+        log::interferes(Kind::RefusedCall, format_args!("the program has lowered a limit, and {limit}"));
+    }
+}

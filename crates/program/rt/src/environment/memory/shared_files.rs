@@ -21,7 +21,7 @@ use crate::state::thread::Thread;
 use crate::state::{control, log};
 use crate::stream::writer;
 use core::ops::Range;
-use core::sync::atomic::Ordering;
+use core::sync::atomic::{AtomicBool, Ordering};
 pub(super) use extent::each_extent;
 use gaps::Gaps;
 use relive_sys::linux::constants::{self, F_GETFL, MAP_FIXED, MAP_SHARED, O_RDWR, PATH_MAX, PROT_WRITE};
@@ -120,6 +120,26 @@ pub(crate) fn note(number: usize, arguments: &[usize; 6]) {
     }
 }
 
+/// Warns about the first shared file only: a process pool maps one for each of its locks.
+#[inline(never)]
+fn warn_of_writers(fd: u32, is_first: bool) {
+    /// LLVM's OpenMP runtime notes there that its process has loaded it. No other process opens that file.
+    const OF_LIBOMP: &str = "/dev/shm/__KMP_REGISTERED_LIB_";
+    static IS_DUE: AtomicBool = AtomicBool::new(false);
+    if !is_first && !IS_DUE.load(Ordering::Relaxed) {
+        return;
+    }
+    let mut path = [0u8; PATH_MAX];
+    let name = syscall::path_of(fd, &mut path).and_then(|name| core::str::from_utf8(name).ok()).unwrap_or("a file");
+    IS_DUE.store(name.starts_with(OF_LIBOMP), Ordering::Relaxed);
+    if !name.starts_with(OF_LIBOMP) {
+        log::line(format_args!(
+            "{name} is shared memory: writes to it, or to other shared files, by processes outside this recording will \
+             be missing in replay"
+        ));
+    }
+}
+
 /// Records a shared mapping of `fd`, which lies at `result` and ends at the offset `end`. The `pieces` to store are
 /// read at `contents`. Returns the file's clock, or `None` if the mapping cannot be recorded.
 ///
@@ -136,15 +156,8 @@ pub(super) unsafe fn record(
 ) -> Option<&'static ObjectClock> {
     let identity = identity(fd)?;
     let (index, _, is_new) = claim_slot(identity).filter(|_| end <= SLOT_BYTES)?;
-    // Report only the first file: a process pool maps one for each of its locks.
-    if is_new && index == 0 && !control::has_flag(flag::QUIET) {
-        let mut path = [0u8; PATH_MAX];
-        let name = syscall::path_of(fd, &mut path).and_then(|name| core::str::from_utf8(name).ok());
-        log::line(format_args!(
-            "{} is shared memory: writes to it, or to other shared files, by processes outside this recording will \
-             be missing in replay",
-            name.unwrap_or("a file")
-        ));
+    if is_new && !control::has_flag(flag::QUIET) {
+        warn_of_writers(fd, index == 0);
     }
     let (tag, about) = ([SHARED], About { identity, end });
     // SAFETY: the arrays are locals; the caller guarantees the rest.

@@ -90,12 +90,11 @@ unsafe fn start(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isize
             scratch.file[0] = 0;
         }
         let control = control.filter(|&path| path != 0).map(|path| CStr::from_ptr(path as *const _));
-        let result = match control::mode() {
-            Mode::Replay => replay(thread, number, arguments, control.is_some(), scratch, words),
-            _ => {
-                let unfit = if scratch.file[0] == 0 { None } else { unfit::obstacle(sanitizer, environment, scratch) };
-                record(thread, number, arguments, (control, unfit), scratch, words)
-            }
+        let result = if control::mode() == Mode::Replay {
+            replay(thread, number, arguments, control.is_some(), scratch, words)
+        } else {
+            let unfit = if scratch.file[0] == 0 { None } else { unfit::obstacle(sanitizer, environment, scratch) };
+            record(thread, number, arguments, (control, unfit), scratch, words)
         };
         release(syscall::getpid());
         result
