@@ -1,7 +1,5 @@
 //! Phrases about a recording, mostly about how it ended, that several commands print.
 
-use crate::output;
-use relive_library_session::Tape;
 use relive_processes::launch::signals;
 use relive_processes::launch::supervise::Outcome;
 use relive_session::mpi::JobTrace;
@@ -10,8 +8,6 @@ use relive_trace::layout::stop;
 use relive_trace::library::Part;
 use relive_trace::manifest::{self, FileEntry, Hang, Manifest, State};
 use relive_trace::recording::{End, Recording};
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 
 /// How the recording ended, in a few words.
 pub(crate) fn status(manifest: &Manifest) -> String {
@@ -31,28 +27,6 @@ fn ended(state: State, outcome: Option<manifest::Outcome>) -> String {
             format!("killed by {}", signals::name(signal.into()))
         }
         (State::Complete, None) => "ended".to_owned(),
-    }
-}
-
-/// How the recording of a process ended, in a few words.
-pub(crate) fn end(end: End) -> String {
-    match end {
-        End::Live => "live".to_owned(),
-        End::Exited { code, .. } => format!("exited {code}"),
-        End::Executed { .. } => "executed".to_owned(),
-        End::Stopped { reason, .. } => match reason {
-            stop::NO_SPACE => "stopped: no space".to_owned(),
-            stop::NO_LAUNCHER => "stopped: no launcher".to_owned(),
-            stop::CLOSED => "stopped: recording closed".to_owned(),
-            stop::REFUSED => "stopped: refused".to_owned(),
-            stop::LIMIT => "stopped: limit".to_owned(),
-            stop::FILE_SIZE => "stopped: file size".to_owned(),
-            stop::DESCRIPTORS => "stopped: descriptors".to_owned(),
-            stop::NO_MEMORY => "stopped: no memory".to_owned(),
-            stop::INTERNAL_ERROR => "stopped: internal error".to_owned(),
-            stop::STALLED => "stopped: launcher stalled".to_owned(),
-            other => format!("stopped: reason {other}"),
-        },
     }
 }
 
@@ -118,12 +92,6 @@ pub(crate) fn first_failure(trace: &JobTrace) -> Option<String> {
         (count, false) => format!("after its MPI call {count}, {}", calls.last),
     };
     Some(format!("rank {rank} {how} {when}"))
-}
-
-/// The command line on a process tape; `None` for a forked child.
-pub(crate) fn command_of(tape: &Tape) -> Option<String> {
-    let words = tape.records.strip_suffix(b"\0").unwrap_or(&tape.records).split(|&byte| byte == 0);
-    (tape.header.parent == 0).then(|| output::command(words.map(OsStr::from_bytes)))
 }
 
 #[cfg(test)]

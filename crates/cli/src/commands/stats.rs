@@ -3,11 +3,12 @@
 mod job;
 mod library;
 
-use crate::describe::{end, status};
+use crate::describe::status;
 use crate::open::{self, Needs};
 use crate::output::{self, Align};
 use anyhow::Result;
 use clap::Args;
+use relive_dump::end;
 use relive_order::kind::Family;
 use relive_store::process_tree;
 use relive_timeline::share;

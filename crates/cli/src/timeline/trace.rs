@@ -205,7 +205,7 @@ fn library_replay(trace: &LibraryTrace, log: source::Bytes) -> source::Replay {
     let mut numbers = std::collections::BTreeMap::new();
     for tape in trace.of_kind(Kind::Process) {
         let process = source::Process {
-            name: describe::command_of(tape).unwrap_or_else(|| "a forked child".to_owned()),
+            name: relive_dump::library::command_of(tape).unwrap_or_else(|| "a forked child".to_owned()),
             has_ended: tape.header.ending != header::Ending::Unknown,
             has_failed: matches!(tape.header.ending, header::Ending::Exited(1..)),
             ..source::Process::default()

@@ -9,6 +9,7 @@ use crate::record::schedule_log;
 use ending::Run;
 use paths::{find_program, working_folder};
 use relive_control_block::Service;
+use relive_control_block::control_block::ControlBlock;
 use relive_control_block::fd_server::FdServer;
 use relive_processes::launch::Runtime;
 use relive_processes::launch::signals::BlockedSignals;
@@ -144,6 +145,23 @@ pub struct Replayed {
     pub gaps: Vec<(String, u64)>,
     /// Whether a process has not taken its snapshot for [`Instrument::cut`].
     lacks_snapshot: bool,
+}
+
+impl Replayed {
+    /// What the control block says about a replay that has ended.
+    fn new(ending: Ending, shared: &ControlBlock) -> Self {
+        let control = shared.control();
+        Self {
+            echoed: control.output_bytes.each_ref().map(|bytes| bytes.load(Relaxed)),
+            events: 0,
+            ending,
+            nonfatal: None,
+            derive_error: None,
+            switches: (control.scheduler.switches.load(Relaxed), control.scheduler.checksum.load(Relaxed)),
+            gaps: gaps::of(shared),
+            lacks_snapshot: control.flight.take_failure().is_some(),
+        }
+    }
 }
 
 impl Replayer {
@@ -389,20 +407,7 @@ impl Replayer {
         };
         drop(service);
         policy.clean();
-        let echoed = shared.control().output_bytes.each_ref().map(|bytes| bytes.load(Relaxed));
-        let lacks_snapshot = shared.control().flight.take_failure().is_some();
-        let scheduler = &shared.control().scheduler;
-        let switches = (scheduler.switches.load(Relaxed), scheduler.checksum.load(Relaxed));
-        Ok(Replayed {
-            echoed,
-            events,
-            ending,
-            nonfatal,
-            derive_error,
-            switches,
-            gaps: gaps::of(&shared),
-            lacks_snapshot,
-        })
+        Ok(Replayed { events, nonfatal, derive_error, ..Replayed::new(ending, &shared) })
     }
 
     /// Returns a handle for reading the progress of this trace's replays.

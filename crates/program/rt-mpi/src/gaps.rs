@@ -7,6 +7,7 @@
 //!
 //! Only plain copies are left out: messages, and the collective operations that compute nothing.
 
+mod hash;
 mod members;
 mod offers;
 mod place;

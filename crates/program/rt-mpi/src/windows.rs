@@ -247,10 +247,9 @@ fn compare_part(start: usize, copy: &mut [u8], changes: &mut Vec<(usize, Vec<u8>
     const WORD_BYTES: usize = 8;
     // Other ranks may be writing, and programs free the memory of a window before the window.
     let now = &mut [0; PART_BYTES][..copy.len()];
+    let is_readable = relive_rt::state::checked_memory::read(start, now);
     // SAFETY: our own memory.
-    if !relive_rt::state::checked_memory::read(start, now)
-        || unsafe { are_equal(now.as_ptr().expose_provenance(), copy) }
-    {
+    if !is_readable || unsafe { are_equal(now.as_ptr().expose_provenance(), copy) } {
         return;
     }
     let words = now.chunks(WORD_BYTES).zip(copy.chunks(WORD_BYTES));

@@ -4,20 +4,21 @@
 //! normally. Only a complete manifest has the data files' checksums. The last member is a checksum of all the others,
 //! so an edited argument or environment causes an error instead of a different execution.
 
+mod rank;
 mod syscall_level;
-
-pub use syscall_level::SyscallLevel;
 mod text;
 
 use crate::Quirks;
 use crate::error::{Fault, Problem, ReadError};
 use crate::layout::{FORMAT_VERSION, READABLE};
+pub use rank::{Processors, Rank};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
+pub use syscall_level::SyscallLevel;
 pub use text::Text;
 use twox_hash::XxHash3_64;
 
@@ -180,40 +181,6 @@ pub enum Hang {
     Deadlock,
     /// It ran for too long.
     Timeout,
-}
-
-/// One rank of an MPI job.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Rank {
-    /// Its number, by the launcher's environment.
-    pub rank: u32,
-    /// The number of ranks.
-    pub size: u32,
-    /// The same in all ranks of one run of the job; empty if the launcher does not identify its jobs.
-    pub job: String,
-    /// This self-contained trace was derived from an order trace.
-    pub derived: bool,
-    /// The rank was asked to terminate, as an MPI launcher does when another rank has failed.
-    pub terminated: bool,
-    /// The trace has the inputs, and also what an order trace has.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub holds_order: bool,
-    /// The processors that the rank had, if its trace holds the order.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub processors: Option<Processors>,
-}
-
-/// What a program can find out about the number of its processors.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Processors {
-    /// Those in its affinity mask.
-    pub allowed: Vec<u32>,
-    /// How many the host had online.
-    pub online: u32,
-    /// How many it had configured.
-    pub configured: u32,
 }
 
 /// What the addresses of a program depend on, besides arguments and environment.

@@ -85,7 +85,7 @@ fn whole(trace: &JobTrace, options: &ReplayArgs) -> Result<u8> {
     } else if launcher(trace).is_ok() && lacks_only_outputs(trace, None) {
         around_launcher(trace, FOR_OUTPUTS, None, options)?
     } else {
-        match from_inputs(trace, &Vec::from_iter(0..trace.size()), options) {
+        match from_inputs(trace, &(0..trace.size()).collect::<Vec<_>>(), options) {
             Err(error)
                 if exit::of_error(&error) == OWN_FAILURE && trace.has_thread_pools() && can_run_as_recorded(trace) =>
             {

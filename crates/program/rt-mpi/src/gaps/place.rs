@@ -7,7 +7,6 @@ use crate::{datatype, per_thread};
 use alloc::vec::Vec;
 use core::slice;
 use relive_tape::varint;
-use twox_hash::XxHash3_64;
 
 /// A payload is hashed in chunks of this size, so it is part of the trace format.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -70,7 +69,7 @@ impl Place {
     pub(super) unsafe fn hash(&self) -> u64 {
         let mut hash = 0;
         // SAFETY: guaranteed by the caller.
-        unsafe { self.each_chunk(|chunk| hash = XxHash3_64::oneshot_with_seed(hash, chunk)) };
+        unsafe { self.each_chunk(|chunk| hash = super::hash::of(hash, chunk)) };
         hash
     }
 

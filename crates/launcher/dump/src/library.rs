@@ -1,54 +1,67 @@
 //! `relive dump` of a trace of the library level: each tape, and then its records.
 
-use crate::{describe, output};
-use anyhow::{Result, bail};
 use relive_library_session::{LibraryTrace, Tape};
+use relive_processes::shell;
 use relive_tape::header::Kind;
 use relive_tape::rpc::{Check, Note};
 use relive_tape::{access, rpc};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::io::{self, Write};
 use std::ops::RangeInclusive;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 /// A record's name and fields.
 type Line = (&'static str, Vec<(&'static str, Value)>);
 
-/// Prints the records with an index in `range`, of the threads and processors in `names`, or of all if that is empty.
-pub(super) fn run(folder: &Path, names: &[String], range: &RangeInclusive<u64>, is_json: bool) -> Result<u8> {
-    let trace = LibraryTrace::open(folder)?;
-    let has_name = |tape: &Tape, name: &String| tape.header.kind != Kind::Process && tape.header.name() == name;
-    if let Some(name) = names.iter().find(|name| !trace.tapes().iter().any(|tape| has_name(tape, name))) {
-        bail!("dump thread {name}: no such thread or processor; `relive stats --all` lists them");
-    }
-    let tapes = trace.tapes().iter().filter(|tape| names.is_empty() || names.iter().any(|name| has_name(tape, name)));
-    output::print(|out| {
-        if is_json {
-            write!(out, "{{\"trace\":{},\"level\":\"library\",\"tapes\":[", json!(folder.to_string_lossy()))?;
-        }
-        for (position, tape) in tapes.enumerate() {
-            let records = (0..).zip(lines(tape)).filter(|(index, _)| range.contains(index));
-            if is_json {
-                write!(out, "{}", if position == 0 { "\n" } else { ",\n" })?;
-                print_json(out, &trace, tape, records)?;
-            } else {
-                print_text(out, &trace, tape, records)?;
-            }
-        }
-        write!(out, "{}", if is_json { "]}\n" } else { "" })
-    })?;
-    Ok(0)
+/// Whether `tape` belongs to the thread or processor `name`.
+pub fn has_name(tape: &Tape, name: &str) -> bool {
+    tape.header.kind != Kind::Process && tape.header.name() == name
 }
 
-fn print_text(
+/// The command line on a process tape; `None` for a forked child.
+pub fn command_of(tape: &Tape) -> Option<String> {
+    let words = tape.records.strip_suffix(b"\0").unwrap_or(&tape.records).split(|&byte| byte == 0);
+    (tape.header.parent == 0).then(|| shell::command(words.map(OsStr::from_bytes)))
+}
+
+/// Writes the records with an index in `range`, of the threads and processors in `names`, or of all if that is empty.
+///
+/// # Errors
+/// If `out` cannot be written.
+pub fn write(
+    out: &mut dyn Write,
+    (trace, folder): (&LibraryTrace, &Path),
+    names: &[String],
+    range: &RangeInclusive<u64>,
+    is_json: bool,
+) -> io::Result<()> {
+    let tapes = trace.tapes().iter().filter(|tape| names.is_empty() || names.iter().any(|name| has_name(tape, name)));
+    if is_json {
+        write!(out, "{{\"trace\":{},\"level\":\"library\",\"tapes\":[", json!(folder.to_string_lossy()))?;
+    }
+    for (position, tape) in tapes.enumerate() {
+        let records = (0..).zip(lines(tape)).filter(|(index, _)| range.contains(index));
+        if is_json {
+            write!(out, "{}", if position == 0 { "\n" } else { ",\n" })?;
+            write_json(out, trace, tape, records)?;
+        } else {
+            write_text(out, trace, tape, records)?;
+        }
+    }
+    write!(out, "{}", if is_json { "]}\n" } else { "" })
+}
+
+fn write_text(
     out: &mut dyn Write,
     trace: &LibraryTrace,
     tape: &Tape,
     records: impl Iterator<Item = (u64, Line)>,
 ) -> io::Result<()> {
-    match (tape.header.kind, describe::command_of(tape)) {
+    match (tape.header.kind, command_of(tape)) {
         (Kind::Process, Some(command)) => {
             writeln!(out, "{} ({}): {command}", trace.describe(tape), tape.header.ending)?;
         }
@@ -59,7 +72,7 @@ fn print_text(
         write!(out, "{} {index} {record}", tape.header.name().escape_debug())?;
         for (name, value) in fields {
             match value {
-                Value::String(text) => write!(out, " {name}={}", output::word(text.as_ref()))?,
+                Value::String(text) => write!(out, " {name}={}", shell::word(text.as_ref()))?,
                 number => write!(out, " {name}={number}")?,
             }
         }
@@ -68,7 +81,7 @@ fn print_text(
     Ok(())
 }
 
-fn print_json(
+fn write_json(
     out: &mut dyn Write,
     trace: &LibraryTrace,
     tape: &Tape,
