@@ -16,7 +16,7 @@ use relive_processes::program_names::Kind;
 use relive_processes::{maps, restrictions};
 use relive_store::saved_files::Executable;
 use relive_trace::accesses;
-use relive_trace::control::rank::option;
+use relive_trace::control::rank::{Rank, option};
 use relive_trace::control::scheduler::answer;
 use relive_trace::control::{Control, IN_USE, flag};
 use rustix::thread::futex;
@@ -27,7 +27,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::sync::atomic::Ordering::{AcqRel, Acquire};
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
 use std::time::SystemTime;
 
 /// The executables, and the libraries, that decide for the serial level by their names.
@@ -198,6 +198,9 @@ impl Chooser {
             _ if has_threads => rank::choose_at_first_thread(&files, &control.rank),
             _ => None,
         };
+        if is_rank && has_threads && choice.is_none() && self.doubts_threads(&files, &control.rank, pid) {
+            control.rank.doubts_threads.store(1, Release);
+        }
         if kind == answer::TIMER && choice.is_none() && !is_rank {
             choice = self.choose_for_timer(&files);
         }
@@ -260,16 +263,29 @@ impl Chooser {
         if let Some(reason) = reason_by_name(&program, files) {
             return Some(Choice::new(program, Some(reason)));
         }
+        Some(Choice::new(program, self.reason_in_code(files)))
+    }
+
+    /// Whether the parallel threads of a rank's default recording may do what the sync level does not order.
+    fn doubts_threads(&self, files: &[PathBuf], rank: &Rank, pid: u32) -> bool {
+        let own = rank::files_of_own_threads(files, rank, pid);
+        let is_unknown =
+            |file: &PathBuf| !Kind::SystemLibrary.includes(name(file)) && !binary::has_debug_information(file);
+        own.iter().any(is_unknown) || self.reason_in_code(&own).is_some()
+    }
+
+    /// What the contents of `files` say. The first is the executable.
+    fn reason_in_code(&self, files: &[PathBuf]) -> Option<Reason> {
+        let program = files.first()?;
         let mut known = self.files.lock().ok()?;
         let own: Vec<_> =
-            files.iter().filter(|&file| *file == program || !Kind::SystemLibrary.includes(name(file))).collect();
+            files.iter().filter(|&file| file == program || !Kind::SystemLibrary.includes(name(file))).collect();
         let by_code =
             own.iter().find_map(|file| known.entry(version(file)).or_insert_with(|| binary::reason_in(file)).clone());
         // Debug information takes longest to read, so it comes last.
-        let serial = by_code.or_else(|| {
+        by_code.or_else(|| {
             own.iter().find_map(|file| flags::shared_in(file, false, self.runtime.cache())).map(Reason::SharedFlag)
-        });
-        Some(Choice::new(program, serial))
+        })
     }
 }
 

@@ -213,12 +213,13 @@ fn before_thread(pc: usize) {
         plug_ins::show();
         interpose::modules_changed();
     }
-    if role() == Role::RecordContained
-        && holds_order()
-        && let Some(pool) = interpose::Pool::at(pc)
-    {
-        control::control_block().rank.starts_pool.store(1, Ordering::Release);
-        if pool == interpose::Pool::OpenBlas {
+    if role() == Role::RecordContained && holds_order() {
+        let (rank, pool) = (&control::control_block().rank, interpose::Pool::at(pc));
+        rank.thread_creator.store(pc as u64, Ordering::Release);
+        if pool.is_some() {
+            rank.starts_pool.store(1, Ordering::Release);
+        }
+        if pool == Some(interpose::Pool::OpenBlas) {
             openmp::unordered::openblas_starts();
         }
     }

@@ -147,7 +147,8 @@ fn advice(remedy: Remedy, folder: &Path, manifest: &Manifest, options: &ReplayAr
 pub(super) fn record_command(manifest: &Manifest, flags: &[&str]) -> String {
     let size = manifest.mpi.as_ref().map(|rank| rank.size.to_string());
     let head = match &size {
-        Some(size) => vec!["mpiexec", "-n", size, "relive", "record", "--messages"],
+        Some(size) if flags.is_empty() => vec!["mpiexec", "-n", size, "relive", "record", "--messages"],
+        Some(size) => vec!["mpiexec", "-n", size, "relive", "record"],
         None => vec!["relive", "record"],
     };
     let words = head.into_iter().chain(flags.iter().copied()).chain(["--"]).map(OsStr::new);

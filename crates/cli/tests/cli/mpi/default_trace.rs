@@ -92,6 +92,23 @@ fn the_threads_of_openblas_stay_parallel_with_one_warning() {
 }
 
 #[test(full)]
+fn threads_with_atomics_stay_parallel_with_one_warning_whose_flag_replays() {
+    let site = Mpi::Mpich.site();
+    let build = "cp \"$GUESTS\"/mpi/task_counter.c t.c && $MPICC -g -DLOCKED -pthread -o locked t.c \
+        && $MPICC -g -pthread -o own t.c && $MPICC -g -DLIBRARY -shared -fPIC -pthread -o libtasks.so t.c \
+        && strip -o stripped locked && $MPICC -g -DUSER -o user t.c $PWD/libtasks.so";
+    site.run(build).expect_code(0);
+    assert_eq!(replays(&site, "-n 2 ./locked").len(), 1);
+    for program in ["own", "user", "stripped"] {
+        let recorded = site.run(&format!("rm -r T; relive record -o T -- $MPIRUN -n 2 ./{program}")).expect_code(0);
+        let said = messages(&recorded);
+        assert!(said.len() == 2 && said[0].contains("may diverge") && said[0].contains("--level serial"), "{said:?}");
+        let recorded = site.run(&format!("rm -r T; relive record --level serial -o T -- $MPIRUN -n 2 ./{program}"));
+        assert_eq!(site.run("relive replay T").expect_code(0).text(), recorded.expect_code(0).text());
+    }
+}
+
+#[test(full)]
 fn a_replay_runs_the_job_only_to_bring_its_outputs_back() {
     let site = Mpi::Mpich.site_with("mpi/surroundings.c");
     let replay = |before: &str| site.run(&format!("{before}; relive replay T"));

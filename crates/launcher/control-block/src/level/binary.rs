@@ -53,6 +53,13 @@ pub(super) fn reason_in(path: &Path) -> Option<Reason> {
     has_atomics(&file, code, text.file_range()?.0 as usize).then_some(Reason::Atomics)
 }
 
+/// Whether the ELF file at `path` has debug information, which alone shows its `volatile` variables.
+pub(super) fn has_debug_information(path: &Path) -> bool {
+    let Ok(opened) = File::open(path) else { return false };
+    let file = functions::File::open(opened.as_raw_fd() as u32);
+    ElfFile64::<LittleEndian>::parse(file.bytes()).is_ok_and(|elf| elf.section_by_name(".debug_info").is_some())
+}
+
 /// Whether `code`, which lies at `offset` in `file`, has an instruction with a `lock` prefix, or an `xchg` with memory.
 fn has_atomics(file: &functions::File, code: &[u8], offset: usize) -> bool {
     const LOCK: u8 = 0xF0;

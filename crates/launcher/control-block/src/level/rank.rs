@@ -1,6 +1,7 @@
-//! The level of an MPI rank. The MPI library is full of atomics, so only the names of the rank's files count.
+//! The level of an MPI rank. The MPI library is full of atomics, so only the names of the rank's files choose it.
 
 use super::{Choice, Reason, name, reason_by_name};
+use relive_processes::maps;
 use relive_processes::program_names::Kind;
 use relive_trace::control::rank::Rank;
 use rustix::thread::sched_getaffinity;
@@ -36,6 +37,17 @@ pub(super) fn choose_at_first_thread(files: &[PathBuf], rank: &Rank) -> Option<C
     let others: Vec<PathBuf> = files.iter().filter(|file| !Kind::OpenMpLibrary.includes(name(file))).cloned().collect();
     let reason = reason_by_name(&program, &others).or_else(|| collector(files))?;
     Some(Choice::new(program, Some(reason)))
+}
+
+/// The executable, and the library that creates the rank's first thread. Empty if that thread belongs to a pool, which
+/// has its own warning, or if this is no default recording.
+pub(super) fn files_of_own_threads(files: &[PathBuf], rank: &Rank, pid: u32) -> Vec<PathBuf> {
+    let creator = rank.thread_creator.load(Acquire);
+    if creator == 0 || rank.starts_pool.load(Acquire) != 0 {
+        return Vec::new();
+    }
+    let mapping = maps::of(pid).unwrap_or_default().into_iter().find(|mapping| mapping.range.contains(&creator));
+    files.first().cloned().into_iter().chain(mapping.map(|mapping| mapping.path)).collect()
 }
 
 /// Whether a child of this process that loads `files` has OpenMP teams of several threads, unless it asks for others.

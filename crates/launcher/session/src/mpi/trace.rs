@@ -213,8 +213,8 @@ impl JobTrace {
             && !(0..self.size()).any(|rank| self.has_mark(rank, marks::WINDOWS))
     }
 
-    /// Whether threads of OpenMP or `OpenBLAS` may have run in parallel. A data race among them can spoil a replay from the
-    /// inputs, which repeats their waits, and yet not one on the real library.
+    /// Whether threads of OpenMP, or those of a warning, may have run in parallel. A data race among them can spoil a replay
+    /// from the inputs, which repeats their waits, and yet not one on the real library.
     pub fn has_thread_pools(&self) -> bool {
         self.folder.join(marks::WARNED).exists() || self.manifests.iter().any(|it| it.level == manifest::Level::Atomics)
     }

@@ -100,7 +100,9 @@ pub(crate) fn prepare(frame: &mut Frame, start: usize, attributes: Object, real:
     preinit_before_threads();
     real::look_up_all();
     steering().before_thread(frame.pc);
-    match lifecycle::before_create(frame.pc) {
+    let creation = lifecycle::before_create(frame.pc);
+    steering().level_is_chosen();
+    match creation {
         Creation::Unknown => {}
         Creation::Fails(error) => {
             frame.result = error as usize;

@@ -1,4 +1,4 @@
-//! The lines with which a recording says that it cannot order a part of the program's OpenMP code.
+//! The lines with which a recording says that it cannot order a part of the program's OpenMP code or other threads.
 
 use super::order;
 use crate::{Role, records_order, role};
@@ -89,6 +89,18 @@ pub(crate) fn openblas_starts() {
     if !control::has_flag(flag::QUIET) {
         say_once_for_job(
             "the threads of OpenBLAS run in parallel, so their replay may diverge; --level serial always replays",
+        );
+    }
+}
+
+/// Called before the program creates any thread, once the launcher has looked at its code.
+pub(crate) fn own_threads_start() {
+    let is_doubted =
+        role() == Role::RecordContained && control::control_block().rank.doubts_threads.swap(0, Relaxed) != 0;
+    if is_doubted && !control::has_flag(flag::QUIET) {
+        say_once_for_job(
+            "the threads of a rank run in parallel, so their replay may diverge: their code has atomics or \
+             volatile variables, or no debug information; --level serial always replays",
         );
     }
 }
