@@ -37,6 +37,12 @@ fn a_collector_does_not_scan_the_library(mpi: Mpi) {
     assert!(said[0].starts_with("level serial, because guest has threads and a garbage collector"), "{said:?}");
 }
 
+fn a_context_switch_inside_the_list_of_modules_replays(mpi: Mpi) {
+    let site = mpi.site_with("mpi/modules.c");
+    site.run("relive record --level serial -o T -- $MPIRUN -n 1 ./guest").expect_code(0);
+    assert_eq!(site.run("relive replay T").expect_code(0).text(), "whole 0, stopped -7\n");
+}
+
 fn shared_windows_and_many_flushes_replay(mpi: Mpi) {
     let site = mpi.site_with("mpi/surroundings.c");
     replays(&site, "-n 3 ./guest shared");
@@ -47,6 +53,7 @@ for_both!(
     every_kind_of_copy_is_regenerated,
     memory_figures_and_uninitialised_bytes_replay(full),
     a_collector_does_not_scan_the_library(full),
+    a_context_switch_inside_the_list_of_modules_replays(full),
     shared_windows_and_many_flushes_replay(full),
 );
 

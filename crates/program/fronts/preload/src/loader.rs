@@ -13,12 +13,14 @@ use crate::libc_state::{ForkSafeLock, thread_mode};
 use crate::real::{Real, are_all_looked_up, interceptor_of, look_up_all};
 use crate::variadic::{Call, entry, steps};
 use crate::{module, newer};
+use alloc::vec::Vec;
 use core::ffi::{CStr, c_char, c_int};
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_order::Kind;
 use relive_rt::gate::operation::Action;
 use relive_rt::gate::steering::steering;
 use relive_rt::gate::{imposed, record, replay};
+use relive_rt::scheduler::outside;
 use relive_rt::state::control::quirks;
 use relive_rt::state::object_clock::{Internal, internal};
 use relive_rt::state::{log, thread};
@@ -126,6 +128,8 @@ const INSIDE: usize = 1;
 /// The program's arguments of `dl_iterate_phdr`.
 const CALLBACK: usize = 2;
 const DATA: usize = 3;
+/// What that callback has returned last.
+const RESULT: usize = 4;
 
 type Running = Call<Operation>;
 
@@ -157,9 +161,9 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
         if call.subject.loads {
             steering().loading_begins();
         }
-        if core::ptr::eq(section, &raw const IMAGES) && call.own[INSIDE] != 0 && steering().hides_modules() {
+        if hides_modules(call) {
             [call.own[CALLBACK], call.own[DATA]] = [call.frame.args[0], call.frame.args[1]];
-            [call.frame.args[0], call.frame.args[1]] = [show_module as *const () as usize, (&raw mut *call).addr()];
+            [call.frame.args[0], call.frame.args[1]] = [show_modules as *const () as usize, (&raw mut *call).addr()];
         }
         if !are_all_looked_up() && !is_from_sanitizer(call.frame.pc) {
             look_up_all();
@@ -167,9 +171,17 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
         call.frame.watch(unwound);
         return call.subject.real.address();
     }
+    if hides_modules(call) {
+        call.frame.result = call.own[RESULT];
+    }
     call.frame.unwatch();
     end(call);
     0
+}
+
+/// Whether `call` is one of `dl_iterate_phdr` that must not show every module.
+fn hides_modules(call: &Running) -> bool {
+    core::ptr::eq(call.subject.section, &raw const IMAGES) && call.own[INSIDE] != 0 && steering().hides_modules()
 }
 
 /// glibc's `struct dl_phdr_info`.
@@ -183,16 +195,34 @@ struct ModuleInfo {
     rest: [usize; 4],
 }
 
-/// Passes a module on to the program's callback, as far as the steering shows it.
-unsafe extern "C" fn show_module(info: &ModuleInfo, _size: usize, call: &Running) -> c_int {
-    type Callback = unsafe extern "C" fn(&ModuleInfo, usize, usize) -> c_int;
-    let shown = match steering().shown_segments(info.segments) {
+type Callback<T> = unsafe extern "C" fn(&ModuleInfo, usize, T) -> c_int;
+
+/// Passes all modules that the steering shows to the program's callback, and ends the real call at its first module.
+///
+/// That call holds the lock of the list meanwhile. Its own loop would count ticks for the modules that a replay lacks.
+unsafe extern "C" fn show_modules(_first: &ModuleInfo, _size: usize, call: &mut Running) -> c_int {
+    type Iterate = unsafe extern "C" fn(Callback<*mut Vec<ModuleInfo>>, *mut Vec<ModuleInfo>) -> c_int;
+    let mut shown = Vec::new();
+    // SAFETY: the real `dl_iterate_phdr`, whose lock is recursive, and the callback and the data that the program has passed.
+    unsafe {
+        let iterate = core::mem::transmute::<usize, Iterate>(call.subject.real.address());
+        outside::without_ticks(|| _ = iterate(add_if_shown, &raw mut shown));
+        let callback = core::mem::transmute::<usize, Callback<usize>>(call.own[CALLBACK]);
+        let mut results = shown.iter().map(|info| callback(info, size_of_val(info), call.own[DATA]));
+        call.own[RESULT] = results.find(|&result| result != 0).unwrap_or(0) as usize;
+    }
+    1
+}
+
+unsafe extern "C" fn add_if_shown(info: &ModuleInfo, _size: usize, shown: *mut Vec<ModuleInfo>) -> c_int {
+    let info = match steering().shown_segments(info.segments) {
         Some([]) => return 0,
         Some(segments) => ModuleInfo { segments: segments.as_ptr().addr(), count: segments.len() as u16, ..*info },
         None => *info,
     };
-    // SAFETY: the program has passed this callback and its data.
-    unsafe { core::mem::transmute::<usize, Callback>(call.own[CALLBACK])(&shown, size_of_val(&shown), call.own[DATA]) }
+    // SAFETY: the list of `show_modules`.
+    unsafe { (*shown).push(info) };
+    0
 }
 
 /// Whether gcc's `AddressSanitizer` makes the call at `pc`, as it does while it initialises itself. A failed lookup

@@ -55,6 +55,11 @@ pub fn run<R>(work: impl FnOnce() -> R) -> R {
     result
 }
 
+/// Runs `work`, whose length differs in a replay, without ticks and context switches. It must not wait for a thread.
+pub fn without_ticks(work: impl FnOnce()) {
+    if thread::current_if_known().is_some_and(|thread| thread.serial.is_on()) { natively(work) } else { work() }
+}
+
 /// Shortens the slice of a thread that polls and has found nothing. Such a loop makes few ticks.
 #[inline]
 pub fn polled() {
