@@ -87,11 +87,16 @@ impl PatchedMapping {
     }
 }
 
-/// Forgets the stubs of code that was unmapped.
+/// Forgets the stubs of code that was unmapped, and of the rest of its mapping behind it.
 pub fn forget(gone: &Range<usize>) {
     let meets = |code: Range<usize>| code.start < gone.end && gone.start < code.end;
     for mapping in MAPPINGS.iter().filter(|mapping| meets(range(&mapping.code))) {
-        mapping.code[0].store(0, Ordering::Release);
+        // The dynamic linker maps a whole library like its first segment, and then the data over the end of that.
+        if range(&mapping.code).start < gone.start {
+            mapping.code[1].store(gone.start, Ordering::Release);
+        } else {
+            mapping.code[0].store(0, Ordering::Release);
+        }
     }
 }
 

@@ -179,4 +179,7 @@ fn traps_are_found_below_code_that_is_gone() {
     super::forget(&(gone..gone + 4096));
     assert_eq!(stub_for_trap(gone), None);
     assert!(stub_for_trap(below).is_some());
+    // As when the dynamic linker maps a library's data over the end of its first mapping.
+    super::forget(&(below + 2048..below + 3072));
+    assert!(stub_for_trap(below).is_some());
 }
