@@ -95,7 +95,7 @@ pub(crate) fn derive(trace: &JobTrace, ranks: &[u32], how: JobReplayOptions) -> 
             message::say(format_args!("replaying the job once to regenerate the large messages of {which}"));
         }
         let product = Product::SelfContained(&missing);
-        return FromInputs { trace, wanted: &missing, product, how, output: Output::Hidden }.run();
+        return FromInputs { trace, wanted: &missing, product, how, output: Output::Hidden, has_fallback: false }.run();
     }
     launcher(trace)?;
     if !how.quiet {
@@ -124,7 +124,7 @@ pub(crate) fn derive(trace: &JobTrace, ranks: &[u32], how: JobReplayOptions) -> 
 pub(crate) fn replay_for(trace: &JobTrace, product: Product<'_>, how: JobReplayOptions) -> Result<()> {
     if trace.has_inputs() && matches!(product, Product::EventLogs(_)) {
         let wanted: Vec<u32> = (0..trace.size()).collect();
-        return FromInputs { trace, wanted: &wanted, product, how, output: Output::Hidden }.run();
+        return FromInputs { trace, wanted: &wanted, product, how, output: Output::Hidden, has_fallback: false }.run();
     }
     UsedFiles::of(trace, None).without_new_outputs(|| replay_job(trace, product, how, Output::Hidden))
 }

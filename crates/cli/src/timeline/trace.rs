@@ -1,7 +1,7 @@
 //! The three kinds of trace that have a timeline: a program, an MPI job, and the library level.
 
 use crate::exit::{ExitWith, OWN_FAILURE};
-use crate::mpi::replay::{JobReplayOptions, Product, replay_for};
+use crate::mpi::replay::{JobReplayOptions, Product, derive, needs_library, replay_for, self_contained};
 use crate::{describe, detector, embedded, mpi, output};
 use anyhow::{Result, bail};
 use relive_analyses::timeline::{collect_events, logged_replay};
@@ -49,7 +49,15 @@ impl Trace {
     }
 
     pub(super) fn of_job(job: JobTrace, allow: Allow) -> Result<Self> {
-        let open = |rank| Ok(Replayer::open(&job.rank_folder(rank)?, &embedded::runtime()?, allow)?);
+        let how = JobReplayOptions { allow, quiet: false, verbose: false };
+        let is_derived = uses_derived_ranks(&job, allow);
+        if is_derived {
+            derive(&job, &(0..job.size()).collect::<Vec<_>>(), how)?;
+        }
+        let open = |rank| {
+            let folder = if is_derived { self_contained(&job, rank, how)? } else { job.rank_folder(rank)? };
+            Ok(Replayer::open(&folder, &embedded::runtime()?, allow)?)
+        };
         let ranks = (0..job.size()).map(open).collect::<Result<_>>()?;
         Ok(Self::Job(Box::new(job), ranks))
     }
@@ -95,7 +103,7 @@ impl Trace {
     pub(super) fn collect(&mut self, logs: &mut EventLogs, allow: Allow) -> Result<Collected> {
         match self {
             Self::Program(replayer) => collect_one(replayer, logs),
-            Self::Job(job, ranks) if job.is_self_contained() => {
+            Self::Job(job, ranks) if job.is_self_contained() || uses_derived_ranks(job, allow) => {
                 let mut collected = Collected::Whole;
                 for rank in ranks {
                     match collect_one(rank, logs)? {
@@ -171,6 +179,11 @@ impl Trace {
         self.replayers().first().into_iter().for_each(|first| run.title = title(&first.recording().manifest.command));
         Ok(run)
     }
+}
+
+/// Whether the job has replayed only on the real library, although its trace has the inputs.
+fn uses_derived_ranks(job: &JobTrace, allow: Allow) -> bool {
+    job.are_inputs_refuted() && needs_library(job, allow)
 }
 
 fn collect_one(replayer: &mut Replayer, logs: &mut EventLogs) -> Result<Collected> {

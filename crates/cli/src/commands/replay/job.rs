@@ -64,7 +64,7 @@ pub(super) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
     wanted.iter().try_for_each(|&rank| trace.rank_folder(rank).map(drop))?;
     wanted.retain(|&rank| seen.insert(rank));
     if trace.has_inputs() && !(how.allow.rebuilt && needs_library(&trace, how.allow)) {
-        return from_inputs(&trace, &wanted, options);
+        return from_inputs(&trace, &wanted, false, options);
     }
     derive(&trace, &wanted, how)?;
     replay_ranks_separately(&trace, wanted.into_iter(), options)
@@ -85,10 +85,9 @@ fn whole(trace: &JobTrace, options: &ReplayArgs) -> Result<u8> {
     } else if launcher(trace).is_ok() && lacks_only_outputs(trace, None) {
         around_launcher(trace, FOR_OUTPUTS, None, options)?
     } else {
-        match from_inputs(trace, &(0..trace.size()).collect::<Vec<_>>(), options) {
-            Err(error)
-                if exit::of_error(&error) == OWN_FAILURE && trace.has_thread_pools() && can_run_as_recorded(trace) =>
-            {
+        let has_fallback = trace.has_thread_pools() && can_run_as_recorded(trace);
+        match from_inputs(trace, &(0..trace.size()).collect::<Vec<_>>(), has_fallback, options) {
+            Err(error) if has_fallback && exit::of_error(&error) == OWN_FAILURE => {
                 around_launcher(trace, AFTER_DIVERGENCE, None, options).inspect(|_| trace.refute_inputs())?
             }
             replayed => replayed?,
@@ -129,13 +128,13 @@ fn lacks_only_outputs(trace: &JobTrace, own: Option<u32>) -> bool {
 }
 
 /// Replays the `wanted` ranks from their recorded inputs.
-fn from_inputs(trace: &JobTrace, wanted: &[u32], options: &ReplayArgs) -> Result<u8> {
+fn from_inputs(trace: &JobTrace, wanted: &[u32], has_fallback: bool, options: &ReplayArgs) -> Result<u8> {
     if !trace.holds_order() && trace.is_self_contained() {
         return replay_ranks_separately(trace, wanted.iter().copied(), options);
     }
     for number in 0..options.repeat.unwrap_or(1) {
         let output = if options.quiet || number > 0 { Output::Hidden } else { Output::Shown };
-        FromInputs { trace, wanted, product: Product::Nothing, how: options.for_job(), output }.run()?;
+        FromInputs { trace, wanted, product: Product::Nothing, how: options.for_job(), output, has_fallback }.run()?;
     }
     if !options.quiet && options.rank.is_empty() {
         conclude_from_inputs(trace);

@@ -116,6 +116,16 @@ fn threads_with_atomics_stay_parallel_with_one_warning_whose_flag_replays() {
 }
 
 #[test(full)]
+fn after_a_divergence_of_warned_threads_the_job_runs_again_and_prints_once() {
+    let site = Mpi::Open.site();
+    site.run("cp \"$GUESTS\"/mpi/needs_library.c n.c && $MPICC -s -pthread -o guest n.c").expect_code(0);
+    let recorded = site.run("relive record -o T -- $MPIRUN -n 2 ./guest").expect_code(0);
+    let replayed = site.run("relive replay T").expect_code(0);
+    expect_message(&replayed, &[ON_LIBRARY]);
+    assert_eq!([recorded.text(), replayed.text()], ["begins\nends\n"; 2]);
+}
+
+#[test(full)]
 fn a_replay_runs_the_job_only_to_bring_its_outputs_back() {
     let site = Mpi::Mpich.site_with("mpi/surroundings.c");
     let replay = |before: &str| site.run(&format!("{before}; relive replay T"));
