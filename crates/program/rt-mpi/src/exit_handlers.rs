@@ -8,7 +8,6 @@ use super::{interpose, role};
 use alloc::vec::Vec;
 use relive_rt::gate::boundary;
 use relive_rt::state::control;
-use relive_sys::image::loaded::Module;
 use relive_sys::linux::syscall;
 use relive_sys::sync::lock::Lock;
 
@@ -40,9 +39,8 @@ pub(super) unsafe fn keep(function: usize, argument: usize) {
 /// Whether `function` is the destructor of `std::ios_base::Init`. The last call of that flushes `std::cout`, so a plug-in
 /// must not count as a user of the streams.
 fn releases_iostreams(function: usize) -> bool {
-    let modules = interpose::loaded_modules();
-    let is_owner = |module: &&Module| module.name().starts_with(b"libstdc++.so") && module.range().contains(&function);
-    modules.iter().find(is_owner).and_then(|module| module.find(b"_ZNSt8ios_base4InitD1Ev")) == Some(function)
+    let owner = interpose::loaded_module_at(function).filter(|module| module.name().starts_with(b"libstdc++.so"));
+    owner.and_then(|module| module.find(b"_ZNSt8ios_base4InitD1Ev")) == Some(function)
 }
 
 /// Runs the handlers, newest first. Skips those of plug-ins that were unloaded.

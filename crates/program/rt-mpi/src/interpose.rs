@@ -200,6 +200,12 @@ pub(super) fn loaded_modules() -> Vec<Module> {
     all
 }
 
+pub(super) fn loaded_module_at(address: usize) -> Option<Module> {
+    // As above, our lock is released before the dynamic linker's is taken.
+    let modules = KNOWN.lock().modules;
+    modules?.containing(address)
+}
+
 /// Whether `module` belongs neither to the MPI library nor to relive.
 pub(super) fn is_of_program(module: &Module) -> bool {
     !is_library(module.range().start) && !is_own_code(module.range().start)

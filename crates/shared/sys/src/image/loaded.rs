@@ -122,19 +122,38 @@ impl Modules {
     }
 
     /// Calls `visit` for each module, in the order of symbol lookup, under the dynamic linker's lock.
-    pub fn each(self, mut visit: &mut dyn FnMut(Module)) {
+    pub fn each(self, visit: &mut dyn FnMut(Module)) {
+        self.each_with(None, visit);
+    }
+
+    /// The module that has `address`. This does not read the hash tables of the others.
+    pub fn containing(self, address: usize) -> Option<Module> {
+        let mut found = None;
+        self.each_with(Some(address), &mut |module| found = Some(module));
+        found
+    }
+
+    fn each_with(self, address: Option<usize>, visit: &mut dyn FnMut(Module)) {
+        type Visit<'a> = (Option<usize>, &'a mut dyn FnMut(Module));
         unsafe extern "C" fn one(info: &Info, _size: usize, visit: usize) -> c_int {
             // SAFETY: the dynamic linker describes a mapped module; `visit` is the address passed below.
             unsafe {
                 let segments = core::slice::from_raw_parts(info.segments, info.count.into());
-                if let Some(first) = segments.iter().find(|segment| segment.kind == PT_LOAD && segment.offset == 0) {
+                let (address, visit) = &mut *(visit as *mut Visit<'_>);
+                let has = |address: usize| {
+                    let offset = address.wrapping_sub(info.bias);
+                    segments.iter().any(|it| it.kind == PT_LOAD && offset.wrapping_sub(it.address) < it.bytes)
+                };
+                let first = segments.iter().find(|segment| segment.kind == PT_LOAD && segment.offset == 0);
+                if let Some(first) = first.filter(|_| address.is_none_or(has)) {
                     let image = Exports::at(info.bias.wrapping_add(first.address));
                     let module = Module { bias: info.bias, path: CStr::from_ptr(info.path), segments, image };
-                    (*(visit as *mut &mut dyn FnMut(Module)))(module);
+                    visit(module);
                 }
             }
             0
         }
+        let mut visit: Visit<'_> = (address, visit);
         // SAFETY: the callback gets the address of `visit`, which outlives the call.
         unsafe { (self.0)(one, (&raw mut visit).addr()) };
     }
