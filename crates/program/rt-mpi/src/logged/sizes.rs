@@ -3,11 +3,11 @@
 use super::note;
 use crate::call::Call;
 use crate::library::{Helper, out};
-use crate::{Role, role};
+use crate::{Role, interpose, role};
 use relive_eventlog::Op;
 use relive_mpi_table::{Amount, Argument, Ranks};
 
-/// Logs the size that these arguments give. Without the library, only the number of elements is known.
+/// Logs the size that these arguments give. Without the library, only predefined datatypes have a known size.
 ///
 /// # Safety
 /// The datatype must be valid or null, unless there are no elements.
@@ -19,8 +19,26 @@ pub(super) unsafe fn describe(call: &Call<'_>, count: Argument, datatype: Argume
     if role() == Role::ReplayOrder && count > 0 && ![0, call.library.datatype_null].contains(&datatype) {
         // SAFETY: guaranteed by the caller; the size has eight bytes.
         unsafe { call.library.call(Helper::TypeSize, [datatype, out(&mut bytes)]) };
+    } else if bytes == 0 && count > 0 {
+        // SAFETY: guaranteed by the caller.
+        bytes = unsafe { predefined_size(call, datatype) }.unwrap_or(0);
     }
     note(Op::MpiSize, count, bytes, 0);
+}
+
+/// The size of a predefined datatype, which MPICH has in the handle, and Open MPI in a static object.
+///
+/// # Safety
+/// The datatype must be valid or null.
+unsafe fn predefined_size(call: &Call<'_>, datatype: usize) -> Option<usize> {
+    const MPICH_BUILTIN: usize = 0x4C;
+    /// The offset of `size` in `opal_datatype_t`.
+    const OPEN_MPI_SIZE: usize = 24;
+    if call.library.abi.handle_bytes == size_of::<u32>() {
+        return (datatype >> 24 == MPICH_BUILTIN).then_some(datatype >> 8 & 0xFF);
+    }
+    // SAFETY: a handle that points into a module is such an object.
+    interpose::is_in_module(datatype).then(|| unsafe { *((datatype + OPEN_MPI_SIZE) as *const usize) })
 }
 
 /// Logs the size of one rank's share in a collective operation, if all ranks must agree on it.
