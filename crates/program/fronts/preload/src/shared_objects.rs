@@ -7,7 +7,6 @@
 mod clocks;
 mod lock;
 
-use core::fmt;
 use relive_interface::{Access, Interface, Mismatch, NOT_READY, Object, VERSION};
 use relive_rt::Mode;
 use relive_rt::environment::observed;
