@@ -33,7 +33,7 @@ pub(crate) fn size(text: &str) -> Result<u64, String> {
 
 /// Parses a time such as `90s` or `1h 30m`.
 pub(crate) fn time(text: &str) -> Result<Duration, String> {
-    // The parser takes `M` for months, which nobody means.
+    // The parser reads `M` as months, but a user who types it means minutes.
     if text.split(|letter: char| !letter.is_alphabetic()).any(|unit| unit == "M") {
         return Err("M is not a unit of time; use m for minutes".to_owned());
     }

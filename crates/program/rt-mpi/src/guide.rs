@@ -109,7 +109,10 @@ pub(super) fn begin_process() {
 
 /// Called before the calling thread creates a thread or observes a value. From then on its events count.
 pub(super) fn order_begins() {
-    let Some(thread) = thread::current_if_known().filter(|_| holds_order()) else { return };
+    if !holds_order() {
+        return;
+    }
+    let Some(thread) = thread::current_if_known() else { return };
     if marks_events() || super::STATE.of(thread).guide.get().is_some() {
         slow_path::raise(slow_path::GUIDED);
     }

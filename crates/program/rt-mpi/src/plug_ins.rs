@@ -75,7 +75,9 @@ pub(super) fn loading_begins() {
     unsafe {
         while !map.is_null() {
             let is_this = |module: &&Module| module.path.as_ptr().addr() == *map.add(word::PATH);
-            if let Some(module) = plug_ins.iter().find(is_this).filter(|_| *map.add(word::ITSELF) == map.addr()) {
+            if let Some(module) = plug_ins.iter().find(is_this)
+                && *map.add(word::ITSELF) == map.addr()
+            {
                 hide(map, module.path, &mut hidden.words);
             }
             map = *map.add(word::NEXT) as *mut usize;

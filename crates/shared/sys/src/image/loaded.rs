@@ -145,7 +145,9 @@ impl Modules {
                     segments.iter().any(|it| it.kind == PT_LOAD && offset.wrapping_sub(it.address) < it.bytes)
                 };
                 let first = segments.iter().find(|segment| segment.kind == PT_LOAD && segment.offset == 0);
-                if let Some(first) = first.filter(|_| address.is_none_or(has)) {
+                if let Some(first) = first
+                    && address.is_none_or(has)
+                {
                     let image = Exports::at(info.bias.wrapping_add(first.address));
                     let module = Module { bias: info.bias, path: CStr::from_ptr(info.path), segments, image };
                     visit(module);

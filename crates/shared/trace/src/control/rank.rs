@@ -168,7 +168,7 @@ pub mod option {
     pub const HOLDS_ORDER: u32 = 128;
     /// The recording leaves large payloads out once it has stored [`super::Rank::budget`].
     pub const HAS_BUDGET: u32 = 256;
-    /// Nobody will replay the trace that is derived, so it needs no messages.
+    /// The derived trace will be discarded, so it needs no messages.
     pub const IS_DISCARDED: u32 = 512;
     /// The trace that is written or followed does not say which of its events an order trace has.
     pub const LACKS_THREAD_ORDER: u32 = 1024;
