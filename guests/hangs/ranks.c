@@ -33,11 +33,25 @@ static void second(const char *kind) {
     dot();
 }
 
+// The second datatype gets the handle of the first, and is first used by the call that hangs.
+static void derived(int rank) {
+    for (int count = 2; count <= 5; count += 3) {
+        MPI_Datatype row;
+        MPI_Type_vector(count, 1, 2, MPI_DOUBLE, &row);
+        MPI_Type_commit(&row);
+        if (count == 5) dot();
+        if (rank) MPI_Ssend(out, 1, row, 0, count, WORLD);
+        else MPI_Recv(in, 2, row, 1, 2, WORLD, MPI_STATUS_IGNORE);
+        MPI_Type_free(&row);
+    }
+}
+
 int main(int count, char **words) {
     int rank;
     MPI_Init(&count, &words);
     MPI_Comm_rank(WORLD, &rank);
     const char *kind = words[1];
+    if (IS("derived")) derived(rank);
     (rank ? second : first)(kind);
     int size = rank ? 1 : 4;
     if (IS("sizes")) MPI_Gather(out, size, MPI_BYTE, in, size, MPI_BYTE, 0, WORLD); // gathers

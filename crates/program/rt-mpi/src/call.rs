@@ -106,6 +106,7 @@ pub(super) unsafe fn intercept(target: &'static Target, entered: &Entered) -> us
         if let Some(sent) = sent.filter(|sent| sent.is_overwritten) {
             sent.check(call);
         }
+        logged::sizes::exchange(call);
         let logged = logged::begin(call);
         if target.packs {
             steps::begin(call);

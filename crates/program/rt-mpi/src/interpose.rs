@@ -153,11 +153,6 @@ pub(super) fn note_modules_before_plug_ins() {
     KNOWN.lock().before_plug_ins = starts;
 }
 
-/// Whether `address` lies in any module that has been seen.
-pub(super) fn is_in_module(address: usize) -> bool {
-    any_seen(address, |_| true)
-}
-
 /// Whether the library has loaded `module`.
 pub(super) fn is_plug_in(module: &Module) -> bool {
     any_seen(module.range().start, |seen| seen.is_plug_in)

@@ -261,6 +261,7 @@ struct PerThread {
     chunk: Cell<Vec<u8>>,
     stack: library::Stack,
     layouts: RefCell<datatype::Cache>,
+    sizes: RefCell<logged::sizes::Sizes>,
     stored_types: RefCell<regions::StoredTypes>,
     /// Reused by completion calls for a copy of the handles, and for statuses that the program ignores.
     scratch: Cell<(Vec<usize>, Vec<u64>)>,

@@ -3,7 +3,7 @@
 //! The records repeat the arguments: peers, tags, communicators and requests. The launcher matches sends with receives,
 //! and takes the sources of wildcards from the trace. So this works whether or not the library runs in the replay.
 
-mod sizes;
+pub(super) mod sizes;
 mod windows;
 
 use super::call::Call;

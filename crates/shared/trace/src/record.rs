@@ -78,6 +78,9 @@ pub const CALLBACK: u16 = 0xFFFA;
 /// Pseudo system call before an MPI function: the bytes describe the large payloads that it sends.
 pub const OFFER: u16 = 0xFFE5;
 
+/// Pseudo system call before an MPI function: the bytes are the handle of a datatype, and the result is its size.
+pub const DATATYPE: u16 = 0xFFE6;
+
 /// Pseudo system call: the handler of the next [`Record::Signal`] ran before a system call returned. The result
 /// identifies that call.
 pub const RETURNS: u16 = 0xFFE0;
@@ -107,6 +110,7 @@ pub fn name_of(number: u16) -> Option<&'static str> {
         MPI => Some("mpi"),
         CALLBACK => Some("mpi callback"),
         OFFER => Some("mpi offer"),
+        DATATYPE => Some("mpi datatype"),
         RETURNS => Some("signal at return"),
         DELIVERY => Some("signal delivery"),
         INHERITED => Some("inherited signals"),

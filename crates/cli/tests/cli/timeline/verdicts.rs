@@ -216,6 +216,14 @@ fn a_job_has_its_receives_and_messages_without_a_partner() {
 }
 
 #[test(full)]
+fn a_derived_datatype_has_its_size_without_the_library() {
+    for mpi in [Mpi::Mpich, Mpi::Open] {
+        let report = locks_of_job(&mpi.site_with("hangs/ranks.c"), "derived", 66);
+        expect_parts(&report, &["tag 2, 80 bytes", "tag 5, 40 bytes"]);
+    }
+}
+
+#[test(full)]
 fn a_wildcard_keeps_its_match_although_its_call_never_returns() {
     let site = Mpi::Open.site_with("hangs/ranks.c");
     for (kind, function) in [("sendrecv", "MPI_Sendrecv"), ("pending", "MPI_Ssend"), ("waitall", "MPI_Waitall")] {

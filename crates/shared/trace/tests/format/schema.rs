@@ -78,6 +78,7 @@ fn the_constants_are_as_published() {
     assert_eq!(value("MPI call"), format!("{:04X}", record::MPI));
     assert_eq!(value("MPI callback"), format!("{:04X}", record::CALLBACK));
     assert_eq!(value("MPI offer"), format!("{:04X}", record::OFFER));
+    assert_eq!(value("MPI datatype"), format!("{:04X}", record::DATATYPE));
     assert_eq!(value("no thread"), format!("{:08X}", layout::NONE));
 }
 
