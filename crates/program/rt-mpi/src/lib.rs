@@ -122,7 +122,8 @@ fn role() -> Role {
 /// Whether the trace that is written, followed or replayed has the inputs, and also what an order trace has.
 #[inline]
 fn holds_order() -> bool {
-    library::has_option(option::HOLDS_ORDER)
+    // A process that is no rank may have no control block either.
+    role() != Role::None && library::has_option(option::HOLDS_ORDER)
 }
 
 /// Whether this recording writes all that a replay on the real library needs.
