@@ -44,7 +44,7 @@ use variables::{StorageClass, Variable};
 /// The folder in which distributions install separate debug information.
 pub const DEBUG_ROOT: &str = "/usr/lib/debug";
 
-/// Calls `visit` with each compilation unit of the file at `path` that is in C, C++ or Rust.
+/// Calls `visit` with each compilation unit of the file at `path` that is in C, C++, Fortran or Rust.
 pub fn source_units(path: &Path, roots: &[PathBuf], mut visit: impl FnMut(&SourceUnit)) {
     let Some(debug) = elf::debug(path, roots) else { return };
     let units = debug.entries().unit_starts().into_iter().filter_map(|offset| units::read(&debug, offset));

@@ -5,6 +5,7 @@
 
 mod loads;
 mod moves;
+mod traits;
 
 pub use loads::LoadUse;
 
@@ -164,7 +165,7 @@ impl<'a> Classifier<'a> {
         let frames = self.symbols.positions(address);
         let own = frames.iter().position(|frame| !is_library(frame))?;
         let unit = self.symbols.unit(address)?;
-        if own > 0 && !takes_order(&frames[own - 1]) || unit.language == Language::Other {
+        if own > 0 && !takes_order(&frames[own - 1]) || matches!(unit.language, Language::Fortran | Language::Other) {
             return None;
         }
         let (_, binary) = self.open(self.module_at(address)?)?;
@@ -244,24 +245,31 @@ impl<'a> Classifier<'a> {
             let stripped = frames[own].module.clone().filter(|_| is_open).map(Unusable::Stripped);
             return Class::Undecided { is_atomic, reason: stripped.map_or(Reason::NoLines, Reason::Source) };
         };
-        let is_atomic =
-            is_atomic || own > 0 || unit.language == Language::C && self.has_atomic_type(address, &instruction);
+        let is_atomic = is_atomic
+            || own > 0
+            || unit.language == Language::C && self.has_atomic_type(address, &instruction) == Some(true);
         // Rust has no built-in atomic functions, and only clang merges an atomic load and store into one instruction.
         let is_plain = !is_atomic && (unit.language == Language::Rust || shape == Shape::Update && unit.is_from_gcc);
         if is_plain || unit.language == Language::Other {
             return by_binary;
         }
-        self.by_source(binary, &unit, &frames[own], shape, is_atomic)
+        match self.by_source(binary, &unit, &frames[own], shape, is_atomic) {
+            // Few Fortran programs have atomic moves, so a race stands without their source.
+            Class::Undecided { is_atomic: false, reason: Reason::Source(_) } if unit.language == Language::Fortran => {
+                by_binary
+            }
+            class => class,
+        }
     }
 
-    /// In C, any use of an `_Atomic` variable is an atomic operation.
-    fn has_atomic_type(&self, address: u64, instruction: &Instruction) -> bool {
+    /// In C, any use of an `_Atomic` variable is an atomic operation. `None` if the type is not known.
+    fn has_atomic_type(&self, address: u64, instruction: &Instruction) -> Option<bool> {
         if instruction.is_ip_rel_memory_operand() {
             let bias = address.wrapping_sub(instruction.ip());
             let variable = self.symbols.global(instruction.ip_rel_memory_address().wrapping_add(bias));
-            return variable.is_some_and(|variable| variable.atomic);
+            return variable.map(|variable| variable.atomic);
         }
-        self.symbols.by_type(address, instruction.memory_size().size() as u64, 0).is_some_and(|typed| typed.is_atomic)
+        self.symbols.by_type(address, instruction.memory_size().size() as u64, 0).map(|typed| typed.is_atomic)
     }
 
     fn by_source(&self, binary: &Binary, unit: &SourceUnit, frame: &Frame, shape: Shape, is_atomic: bool) -> Class {
@@ -269,7 +277,8 @@ impl<'a> Classifier<'a> {
             Ok(operation) => operation,
             Err(why) => return Class::Undecided { is_atomic, reason: why.into() },
         };
-        let is_relaxed = operation.is_some_and(|operation| operation.relaxed);
+        // Outside `omp atomic`, Fortran has atomic instructions only in reductions.
+        let is_relaxed = operation.map_or(unit.language == Language::Fortran, |operation| operation.relaxed);
         // The other accesses of the statement, such as the load of the value to store, are plain.
         match (operation.map(|operation| operation.moves), shape) {
             _ if is_atomic => {}

@@ -5,10 +5,11 @@
 
 use super::directives::{self, Include};
 use super::fences::{self, Definition};
+use super::fortran;
 use super::operations::{self, Operation};
 use super::tokens::{Kind, Position, Syntax, Token, tokens};
 use md5::{Digest, Md5};
-use relive_debuginfo::names::CompiledFile;
+use relive_debuginfo::names::{CompiledFile, Language};
 use std::fs;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt;
@@ -19,9 +20,9 @@ use std::time::Duration;
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// A source file as it is on this machine. Times count from the epoch.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct SourceFile {
-    lines: Vec<String>,
+    pub(super) lines: Vec<String>,
     md5: [u8; 16],
     modified: Duration,
     /// The last change of status, which `mv` and `cp -p` cannot set back.
@@ -31,6 +32,11 @@ pub(super) struct SourceFile {
     pub(super) operations: Vec<Operation>,
     pub(super) definitions: Vec<Definition>,
     pub(super) includes: Vec<Include>,
+    /// The name of each macro, and the words of its replacement.
+    pub(super) macros: Vec<(String, Vec<String>)>,
+    pub(super) has_atomic_types: bool,
+    /// It is Fortran, and has an `omp flush`.
+    pub(super) has_flush: bool,
 }
 
 pub(super) fn time(seconds: i64, nanoseconds: i64) -> Duration {
@@ -49,26 +55,43 @@ pub fn read_source(path: &Path) -> Option<String> {
 }
 
 impl SourceFile {
-    pub(super) fn read(path: &str, syntax: Syntax) -> Option<Self> {
+    pub(super) fn read(path: &str, language: Language) -> Option<Self> {
         let text = read_bytes(Path::new(path))?;
         // Taken last, the times also show an edit during the read.
         let status = fs::metadata(path).ok()?;
         let modified = time(status.mtime(), status.mtime_nsec());
         let touched = time(status.ctime(), status.ctime_nsec());
-        Some(Self { modified, touched, ..Self::parse(&text, syntax) })
+        let parsed = match language {
+            Language::Fortran => Self::parse_fortran(&text),
+            Language::Rust => Self::parse(&text, Syntax::Rust),
+            Language::C | Language::Cpp | Language::Other => Self::parse(&text, Syntax::C),
+        };
+        Some(Self { modified, touched, ..parsed })
+    }
+
+    fn unparsed(text: &[u8]) -> Self {
+        let lines = String::from_utf8_lossy(text).lines().map(str::to_owned).collect();
+        Self { lines, md5: Md5::digest(text).into(), ..Self::default() }
+    }
+
+    fn parse_fortran(text: &[u8]) -> Self {
+        let unparsed = Self::unparsed(text);
+        let (operations, has_flush) = fortran::search(&unparsed.lines);
+        Self { operations, has_flush, ..unparsed }
     }
 
     pub(super) fn parse(text: &[u8], syntax: Syntax) -> Self {
         let tokens = tokens(text, syntax);
+        let owned =
+            |(name, words): (&str, Vec<&str>)| (name.to_owned(), words.into_iter().map(str::to_owned).collect());
         Self {
-            lines: String::from_utf8_lossy(text).lines().map(str::to_owned).collect(),
-            md5: Md5::digest(text).into(),
-            modified: Duration::ZERO,
-            touched: Duration::ZERO,
             anchors: tokens.iter().map(|token| anchor(token, syntax)).collect(),
             operations: operations::find(&tokens),
             definitions: fences::definitions(&tokens),
             includes: directives::includes(&tokens),
+            macros: directives::macros(&tokens).into_iter().map(owned).collect(),
+            has_atomic_types: tokens.iter().any(|token| matches!(token.text, "_Atomic" | "<stdatomic.h>" | "<atomic>")),
+            ..Self::unparsed(text)
         }
     }
 

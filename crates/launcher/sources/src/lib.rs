@@ -9,9 +9,11 @@
 pub mod directives;
 mod fences;
 mod file;
+mod fortran;
 pub mod includes;
 mod operations;
 pub mod tokens;
+mod unit_atomics;
 
 use file::SourceFile;
 pub use file::read_source;
@@ -27,7 +29,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
-use tokens::Syntax;
+pub use unit_atomics::UnitAtomics;
 
 /// Why a source file says nothing about a binary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -81,6 +83,9 @@ struct BinaryFacts {
     files: BTreeMap<String, Vec<Operation>>,
     /// Whether each compilation unit uses a fence, by its offset in `.debug_info`.
     fences: BTreeMap<usize, bool>,
+    /// By the same offset.
+    #[serde(default)]
+    units: BTreeMap<usize, UnitAtomics>,
 }
 
 impl Facts {
@@ -100,6 +105,7 @@ impl Facts {
             let own = self.binaries.entry(key).or_default();
             own.files.extend(facts.files);
             own.fences.extend(facts.fences);
+            own.units.extend(facts.units);
         }
     }
 }
@@ -170,8 +176,11 @@ impl Sources {
                 has_relaxed |=
                     self.with_operations(&binary, unit, file, |all| all.iter().any(|it| it.relaxed)) == Ok(true);
             }
-            if has_relaxed {
-                // The analysis reports what stays unknown.
+            // The analysis reports what stays unknown.
+            if unit.language != Language::Rust {
+                let _ = self.atomics_of(&binary, unit);
+            }
+            if has_relaxed || unit.language == Language::Fortran {
                 let _ = self.has_fence(&binary, unit);
             }
         });
@@ -220,6 +229,29 @@ impl Sources {
         Ok(found)
     }
 
+    /// What could make a load of the unit atomic. A header that is not found is taken to have nothing of the kind.
+    ///
+    /// # Errors
+    /// If one of its files is [`Unusable`].
+    pub fn atomics_of(&self, binary: &Binary, unit: &SourceUnit) -> Result<UnitAtomics, Unusable> {
+        if let Some(known) = self.facts.borrow().binaries.get(&binary.key).and_then(|it| it.units.get(&unit.offset)) {
+            return Ok(known.clone());
+        }
+        let (files, unusable) = self.files_of(binary, unit);
+        if let Some(why) = unusable.into_iter().find(|why| !matches!(why, Unusable::Header(_))) {
+            return Err(why);
+        }
+        let found = UnitAtomics::of(&files);
+        self.facts
+            .borrow_mut()
+            .binaries
+            .entry(binary.key.clone())
+            .or_default()
+            .units
+            .insert(unit.offset, found.clone());
+        Ok(found)
+    }
+
     fn with_operations<T>(
         &self,
         binary: &Binary,
@@ -238,8 +270,7 @@ impl Sources {
 
     /// The file at `path`, if `unit` was compiled from it.
     fn verified(&self, binary: &Binary, unit: &SourceUnit, path: &str) -> Result<Rc<SourceFile>, Unusable> {
-        let syntax = if unit.language == Language::Rust { Syntax::Rust } else { Syntax::C };
-        let read = || SourceFile::read(path, syntax).map(Rc::new);
+        let read = || SourceFile::read(path, unit.language).map(Rc::new);
         let file = self.files.borrow_mut().entry(path.to_owned()).or_insert_with(read).clone();
         let file = file.ok_or_else(|| Unusable::Missing(path.to_owned()))?;
         let check = || file.is(unit.files.get(path).unwrap_or(&CompiledFile::default()), binary.built, self.recorded);
@@ -248,8 +279,24 @@ impl Sources {
         if is_compiled { Ok(file) } else { Err(Unusable::Changed(path.to_owned())) }
     }
 
-    /// Reads the files of a unit and all that they include. A fence in the usable ones is enough.
+    /// A fence in the usable files is enough.
     fn find_fence(&self, binary: &Binary, unit: &SourceUnit) -> Result<bool, Unusable> {
+        if unit.language == Language::Fortran {
+            return Ok(unit.files.keys().any(|path| self.verified(binary, unit, path).is_ok_and(|it| it.has_flush)));
+        }
+        let (files, mut unusable) = self.files_of(binary, unit);
+        let compiled = files.iter().flat_map(|(path, file)| {
+            let table = unit.files.get(path);
+            file.definitions.iter().filter(move |it| table.is_some_and(|table| table.has_code_in(&it.lines)))
+        });
+        if fences::reach_fence(compiled.collect(), files.iter().flat_map(|(_, file)| &file.definitions)) {
+            return Ok(true);
+        }
+        unusable.pop().map_or(Ok(false), Err)
+    }
+
+    /// Reads the files of a unit and all that they include. Also returns what is unusable, the worst last.
+    fn files_of(&self, binary: &Binary, unit: &SourceUnit) -> (Vec<(String, Rc<SourceFile>)>, Vec<Unusable>) {
         let named = || unit.files.keys().filter(|path| is_own(path));
         let mut search = includes::HeaderSearch::around(named().chain([&unit.folder]).map(Path::new));
         // A header's checksum and positions are under the line table's spelling of its path.
@@ -258,12 +305,12 @@ impl Sources {
         let mut pending: Vec<String> = own_files(unit).cloned().collect();
         let mut seen = BTreeSet::new();
         let mut files = Vec::new();
-        let mut unusable = None;
+        let mut unusable = Vec::new();
         while let Some(path) = pending.pop() {
             if !is_own(&path) || !seen.insert(path.clone()) {
                 continue;
             }
-            let Ok(file) = self.verified(binary, unit, &path).map_err(|why| unusable = Some(why)) else { continue };
+            let Ok(file) = self.verified(binary, unit, &path).map_err(|why| unusable.push(why)) else { continue };
             // A name without a suffix is a macro, or the header of a C++ library.
             for include in file.includes.iter().filter(|include| include.name.contains('.')) {
                 let spelt = |real: PathBuf| {
@@ -271,18 +318,12 @@ impl Sources {
                 };
                 match search.find(include, Path::new(&path)) {
                     Some(headers) => pending.extend(headers.iter().flat_map(|it| it.canonicalize()).map(spelt)),
-                    None => _ = unusable.get_or_insert_with(|| Unusable::Header(include.name.clone())),
+                    None => unusable.insert(0, Unusable::Header(include.name.clone())),
                 }
             }
-            files.push((unit.files.get(&path), file));
+            files.push((path, file));
         }
-        let compiled = files.iter().flat_map(|(table, file)| {
-            file.definitions.iter().filter(move |it| table.is_some_and(|table| table.has_code_in(&it.lines)))
-        });
-        if fences::reach_fence(compiled.collect(), files.iter().flat_map(|(_, file)| &file.definitions)) {
-            return Ok(true);
-        }
-        unusable.map_or(Ok(false), Err)
+        (files, unusable)
     }
 }
 

@@ -36,6 +36,18 @@ pub struct Operation {
     pub relaxed: bool,
 }
 
+impl Operation {
+    /// An `omp atomic` construct, which is relaxed by default.
+    pub(super) fn of_openmp(from: Position, to: Position, clauses: &[&str]) -> Self {
+        let moves = match (clauses.contains(&"read"), clauses.contains(&"write")) {
+            (true, _) => Moves::Loads,
+            (_, true) => Moves::Stores,
+            _ => Moves::Neither,
+        };
+        Self { from, to, moves, relaxed: !STRONGER.iter().any(|order| clauses.contains(order)) }
+    }
+}
+
 /// The operation at a position. Without a column, any move on the line of an operation may be part of it.
 pub(super) fn at(operations: &[Operation], line: u32, column: Option<u32>) -> Option<Operation> {
     let position = (line, column.unwrap_or(0));
@@ -121,7 +133,7 @@ fn moves_of(function: &str) -> Moves {
     }
 }
 
-/// OpenMP's atomic operations are relaxed by default. Those that end a reduction guarantee nothing either.
+/// The operation of an OpenMP directive. The atomic instructions that end a reduction order nothing.
 fn openmp(clauses: &[Token<'_>], code: &[Token<'_>]) -> Option<Operation> {
     let has = |word: &str| clauses.iter().any(|token| token.text == word);
     let from = (clauses.first()?.directive?, 0);
@@ -131,10 +143,5 @@ fn openmp(clauses: &[Token<'_>], code: &[Token<'_>]) -> Option<Operation> {
     }
     let closing = if code.first()?.text == "{" { "}" } else { ";" };
     let to = code.iter().find(|token| token.text == closing)?.start;
-    let moves = match (has("read"), has("write")) {
-        (true, _) => Moves::Loads,
-        (_, true) => Moves::Stores,
-        _ => Moves::Neither,
-    };
-    Some(Operation { from, to, moves, relaxed: !STRONGER.into_iter().any(has) })
+    Some(Operation::of_openmp(from, to, &clauses.iter().map(|token| token.text).collect::<Vec<_>>()))
 }

@@ -181,7 +181,7 @@ proptest! {
     #[test]
     fn facts_survive_storage_and_damage_does_not_panic(text in any_source(), place: prop::sample::Index, byte: u8) {
         let files = [("a.c".to_owned(), SourceFile::parse(&text, Syntax::C).operations)].into();
-        let facts = Facts { binaries: [("id".to_owned(), BinaryFacts { files, fences: [(12, true)].into() })].into() };
+        let facts = Facts { binaries: [("id".to_owned(), BinaryFacts { files, fences: [(12, true)].into(), ..BinaryFacts::default() })].into() };
         let mut json = facts.to_json();
         prop_assert_eq!(Facts::parse(&json), Some(facts));
         let place = place.index(json.len());

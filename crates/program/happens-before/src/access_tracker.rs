@@ -51,8 +51,10 @@ struct Remembered {
 /// The kind of an access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Touch {
-    /// A plain read.
+    /// A read without a lock prefix, which may be meant as atomic.
     Read,
+    /// A read of a synchronisation variable that is certainly not atomic.
+    PlainRead,
     /// A write, which may also read.
     Write,
     /// A free.
@@ -61,6 +63,13 @@ pub enum Touch {
     Locked,
     /// The write of a plain read-modify-write. Unlike a load or a store, that cannot be meant as atomic.
     Update,
+}
+
+impl Touch {
+    /// Whether the access only reads.
+    pub fn is_read(self) -> bool {
+        matches!(self, Self::Read | Self::PlainRead)
+    }
 }
 
 /// One access of a thread in its current segment.
@@ -95,8 +104,8 @@ pub struct Pair<'a> {
     pub bytes: u64,
     /// The kind of error.
     pub kind: Kind,
-    /// True if all the bytes belong to a synchronisation variable and both accesses were plain. They may have been
-    /// meant as atomic accesses, so such a race is never certain.
+    /// True if all the bytes belong to a synchronisation variable and either access may have been meant as atomic, or
+    /// one is a [plain read](Touch::PlainRead). The caller decides whether such a pair is a race.
     pub perhaps_atomic: bool,
     /// The record and kind of the access that came first in this execution.
     pub older: (u32, Touch),
@@ -116,7 +125,7 @@ impl AccessTracker {
 
     /// Watches bytes of a line: bit `i` of `bytes` stands for byte `i`. The bytes in `variables` belong to
     /// synchronisation variables. For those, only unordered plain accesses (as `perhaps_atomic`), a locked access against
-    /// an [update](Touch::Update), and pairs that involve a free are reported.
+    /// an [update](Touch::Update) or a plain read, and pairs that involve a free are reported.
     pub fn watch(&mut self, line: u64, bytes: u64, variables: u64) {
         let watched = self.lines.entry(line).or_default();
         watched.bytes |= bytes;
@@ -157,7 +166,7 @@ impl AccessTracker {
     /// A counter that changes whenever a thread does something to these bytes that could race with an access of kind
     /// `touch` by another thread.
     pub fn conflict_counter(&self, touch: Touch, range: &Range<u64>) -> u64 {
-        let of = |watched: &Watched| if touch == Touch::Read { watched.stores } else { watched.thread_switches };
+        let of = |watched: &Watched| if touch.is_read() { watched.stores } else { watched.thread_switches };
         split_lines(range.clone()).filter_map(|(line, _)| self.lines.get(&line)).map(of).sum()
     }
 
@@ -219,7 +228,7 @@ impl Watched {
         if bytes == 0 {
             return;
         }
-        self.stores += u64::from(access.touch != Touch::Read);
+        self.stores += u64::from(!access.touch.is_read());
         let thread = Some(clock.epoch().thread());
         self.thread_switches += u64::from(core::mem::replace(&mut self.last, thread) != thread);
         for older in &self.accesses {
@@ -228,7 +237,9 @@ impl Watched {
         let variables = self.variables;
         self.retain(records, notify, |older| {
             // A locked access does not race with all that a plain access races with, so it cannot replace one.
-            let retained = if access.touch == Touch::Locked && older.touch != Touch::Locked { variables } else { 0 };
+            let may_be_weaker = access.touch == Touch::Locked && older.touch != Touch::Locked
+                || access.touch == Touch::Write && older.touch == Touch::PlainRead;
+            let retained = if may_be_weaker { variables } else { 0 };
             if older.is_covered(clock, access.touch) && (older.library_internal || !access.library_internal) {
                 older.bytes &= !bytes | retained;
             }
@@ -270,7 +281,7 @@ impl Remembered {
         notify: &mut impl FnMut(Notice<'_>),
     ) {
         let (frees, known) = (self.touch == Touch::Free, clock.happens_after(self.clock.epoch()));
-        if known && !frees || self.touch == Touch::Read && newer.touch == Touch::Read {
+        if known && !frees || self.touch.is_read() && newer.touch.is_read() {
             return;
         }
         let kind = Kind::of(frees, newer.touch == Touch::Free, known);
@@ -280,7 +291,8 @@ impl Remembered {
         // The holder of a ticket lock may update one half of the word to which the others add.
         let loses_update = locked && self.bytes == bytes && [self.touch, newer.touch].contains(&Touch::Update);
         let atomic = if kind == Kind::Accesses && !loses_update { both & variables } else { 0 };
-        for (bytes, perhaps_atomic) in [(both & !atomic, false), (if locked { 0 } else { atomic }, true)] {
+        let is_harmless = locked && ![self.touch, newer.touch].contains(&Touch::PlainRead);
+        for (bytes, perhaps_atomic) in [(both & !atomic, false), (if is_harmless { 0 } else { atomic }, true)] {
             if bytes != 0 {
                 notify(Notice::Pair(Pair {
                     line,
@@ -301,8 +313,10 @@ impl Remembered {
         let epoch = self.clock.epoch();
         match (self.touch, newer) {
             (Touch::Free, Touch::Free) => clock.happens_after(epoch),
-            (Touch::Read, Touch::Read) => epoch.thread() == clock.epoch().thread(),
-            (Touch::Free, _) | (_, Touch::Read) => false,
+            (Touch::Read, Touch::Read) | (Touch::Read | Touch::PlainRead, Touch::PlainRead) => {
+                epoch.thread() == clock.epoch().thread()
+            }
+            (Touch::Free, _) | (_, Touch::Read | Touch::PlainRead) => false,
             _ => clock.happens_after(epoch),
         }
     }

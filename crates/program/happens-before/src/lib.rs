@@ -12,6 +12,7 @@
 //!   for every racing byte of the execution.
 //! - [`AccessTracker`] does the same for individual accesses to the few bytes known to race, and identifies both
 //!   accesses.
+//! - [`MixedAccesses`] finds the plain loads that race with atomic writes.
 //! - [`Frontier`] separates the first races, which nothing can have influenced, from later ones.
 //! - [`descriptors`] decides which I/O operations order each other.
 //! - [`openmp`] derives edges from OpenMP's constructs, and gives tasks clocks of their own.
@@ -36,6 +37,7 @@ mod frontier;
 pub mod history;
 mod lines;
 mod mix;
+mod mixed;
 pub mod openmp;
 pub mod recplay;
 mod variable_map;
@@ -50,6 +52,7 @@ pub use frontier::{Frontier, Order, Precedence};
 pub use history::{History, StickyRead, StickyThresholds, ThreadReads};
 pub use lines::{LINE_BYTES, Line, bytes_of, ranges, split_lines};
 pub use mix::{Mix, Table};
+pub use mixed::MixedAccesses;
 pub use variable_map::VariableMap;
 pub use variables::Variables;
 

@@ -72,6 +72,12 @@ impl<'m> VariableMap<'m> {
         words(range).any(|(word, mask)| entry(self.bytes, word).load(Acquire) & mask != 0)
     }
 
+    /// Whether the page of a cache line has ever had a variable.
+    #[inline]
+    pub fn may_overlap_line(&self, line: u64) -> bool {
+        entry(self.used, line * crate::LINE_BYTES / PAGE_U64).load(Relaxed) != 0
+    }
+
     /// Calls `visit` with each variable that overlaps `range`.
     #[inline(always)]
     pub fn each(&self, range: &Range<u64>, mut visit: impl FnMut(Range<u64>)) {

@@ -4,7 +4,7 @@
 //! is that a locked instruction touches it somewhere in the run, so the set is collected in an earlier replay. A load
 //! of such a byte then acquires, a store releases, and a locked instruction does both.
 //!
-//! A store accumulates with earlier releases instead of replacing them ([`Clocks::release`]). Overlapping ranges are
+//! Here a store accumulates with earlier releases instead of replacing them ([`Clocks::release`]). Overlapping ranges are
 //! merged into one variable, and a store to one part must not hide a release through another part. This can only add
 //! edges, so every reported race is still real.
 

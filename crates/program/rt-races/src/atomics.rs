@@ -5,6 +5,7 @@
 
 mod instructions;
 mod launcher;
+mod unknown_loads;
 
 use crate::result_file::read_input;
 use crate::{access_tool, single_threaded};
@@ -14,7 +15,7 @@ use core::cell::Cell;
 use core::ops::Range;
 use core::ptr::NonNull;
 use core::sync::atomic::{AtomicPtr, Ordering};
-use instructions::Instructions;
+pub(crate) use instructions::Instructions;
 pub(crate) use launcher::unanswered;
 use relive_accesses::Kind;
 use relive_accesses::atomics::{Atomicity, BITMAP_BYTES};
@@ -22,8 +23,9 @@ use relive_happens_before::{Clocks, LINE_BYTES, Table, VariableMap, Variables, r
 use relive_rt::state::thread::{self, Local};
 use relive_rt::tools::dbi;
 use relive_sys::sync::lock::Lock;
-use relive_trace::races::queries::Meaning;
+use relive_trace::races::queries::{Answer, Meaning, Traits};
 use relive_trace::races::{WATCH, word};
+use unknown_loads::UnknownLoads;
 
 static STATE: AtomicPtr<Atomics> = AtomicPtr::new(core::ptr::null_mut());
 
@@ -47,6 +49,7 @@ pub(crate) struct Atomics {
     /// The address of their bitmap.
     pub(crate) bitmap: u64,
     pub(crate) instructions: Instructions,
+    pub(crate) unknown_loads: UnknownLoads,
     /// The addresses of the variables that a plain read-modify-write has changed.
     pub(crate) updated: Lock<Table<(), u64>>,
     /// For each thread, the meaning of its last call of libatomic.
@@ -86,6 +89,7 @@ pub(crate) fn begin() -> bool {
         variables: VariableMap::new(memory, BITMAP_BYTES),
         bitmap: start.as_ptr().addr() as u64,
         instructions: Instructions::new(),
+        unknown_loads: UnknownLoads::new(),
         updated: Lock::default(),
         libatomic_calls: Lock::default(),
         lasting,
@@ -136,10 +140,15 @@ impl Atomics {
         if single_threaded::is_uninstrumented() || self.declared.contains(&ip) {
             return Atomicity::Ordering;
         }
+        if kind != Kind::Locked && !self.instructions.is_atomic_move(ip) {
+            return Atomicity::Unknown;
+        }
+        let Answer { meaning, traits } = self.instructions.about(ip);
         match kind {
-            Kind::Read | Kind::Write if !self.instructions.is_atomic_move(ip) => Atomicity::Unknown,
+            // A plain load before it must not hide it.
+            _ if traits.has(Traits::ON_PLAIN_TYPE) => Atomicity::Ordering,
             Kind::Read => Atomicity::Load,
-            _ if self.futex_words.is_empty() && self.instructions.meaning(ip) == Meaning::Relaxed => Atomicity::Relaxed,
+            _ if self.futex_words.is_empty() && meaning == Meaning::Relaxed => Atomicity::Relaxed,
             _ => Atomicity::Ordering,
         }
     }
@@ -165,7 +174,14 @@ impl Atomics {
     /// What the access of the instruction at `ip` to `range` is taken for. Never [`Meaning::Unsourced`].
     #[inline]
     pub(crate) fn meaning(&self, ip: u64, range: &Range<u64>) -> Meaning {
-        self.taken_for(self.instructions.meaning(ip), ip, range)
+        self.taken_for(self.instructions.about(ip).meaning, ip, range)
+    }
+
+    /// Whether the instruction at `ip` loads `range` plainly, and is not taken to synchronise all the same.
+    #[inline]
+    pub(crate) fn is_plain_load(&self, ip: u64, range: &Range<u64>) -> bool {
+        self.instructions.about(ip).traits.has(Traits::PLAIN_LOAD)
+            && self.taken_for(Meaning::Plain, ip, range) == Meaning::Plain
     }
 
     #[inline]

@@ -25,6 +25,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use atomic_edges::AtomicEdges;
 pub(super) use atomic_edges::OrderedAccess;
 use core::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
+use mixed::Mixed;
 use relive_accesses::{Later, LineMetadata};
 use relive_happens_before::{Clock, Clocks, History, Touch};
 use relive_order::Kind;
@@ -45,6 +46,7 @@ mod hooked;
 mod io;
 mod low_water;
 mod memory_events;
+mod mixed;
 pub(crate) mod mutexes;
 mod repeated_releases;
 mod results;
@@ -80,6 +82,7 @@ pub(super) struct Detector {
     quiescence: Quiescence,
     atomic_edges: Option<AtomicEdges>,
     repeated_releases: Lock<RepeatedReleases>,
+    mixed: Mixed,
     suspects: Option<Suspects>,
     periods: Periods,
     openmp: Constructs,
@@ -147,6 +150,7 @@ impl Detector {
             sticky,
             atomic_edges: AtomicEdges::load(pass),
             repeated_releases: Lock::default(),
+            mixed: Mixed::default(),
             // OpenMP's tasks and chunks need all lines.
             suspects: (pass == Pass::Detect && !expects_openmp).then(Suspects::load).flatten(),
             periods: Periods::load(threads),
@@ -277,7 +281,10 @@ impl Detector {
                 continue;
             }
             self.check_skipped_unlock(me, cell);
-            self.edge(me, edges::of(kind, Some(cell)), cell, exact && index == 0);
+            let edge = edges::of(kind, Some(cell));
+            self.synchronise_in_chunk(me, key(cell), edge.direction(), || {
+                self.edge(me, edge, cell, exact && index == 0);
+            });
             if kind == Kind::WaitRelease {
                 release_epoch::waits_with(cell);
             }
@@ -395,6 +402,7 @@ impl Detector {
         self.writers.lock().clear();
         self.robust.lock().clear();
         self.repeated_releases.lock().clear();
+        self.mixed.fork();
         self.periods.fork(me);
         self.segment_stats.fork();
         self.quiescence.fork();
@@ -464,9 +472,8 @@ impl Detector {
         let is_checked = !self.openmp.is_inside(me);
         if counts && is_checked {
             self.touched_range(me, &access.range);
-            if let Some(chunk) =
-                self.openmp.chunks(me).and_then(|chunks| chunks.running(|| self.clocks.current(me).epoch()))
-            {
+            let segment = || self.clocks.current(me).epoch();
+            if let Some(chunk) = self.openmp.chunks(me).and_then(|mut chunks| chunks.running(segment)) {
                 self.identify.lock().access_in_chunk(me, chunk, &self.clocks.current(me), access);
             }
         }

@@ -3,6 +3,7 @@
 //! Edges come from what a primitive guarantees, not from timestamps: an event's position in the replay's total order is
 //! not synchronisation.
 
+use crate::openmp::Direction;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use relive_order::Kind;
 use relive_rt::state::object_clock::{Internal, ObjectClock, SyncDirection, internal, is_internal, is_of_arena};
@@ -34,6 +35,18 @@ pub(super) enum Edge {
     Flush,
     /// Creates no edge.
     Nothing,
+}
+
+impl Edge {
+    /// What the edge does with its object, if that is a lock or the like.
+    pub(crate) fn direction(self) -> Option<Direction> {
+        match self {
+            Self::Acquire | Self::AcquireShared | Self::AcquireAsWriter => Some(Direction::ACQUIRE),
+            Self::Release | Self::ReleaseEither => Some(Direction::RELEASE),
+            Self::AcquireRelease => Some(Direction { acquires: true, releases: true }),
+            Self::Arrive | Self::Depart | Self::Flush | Self::Nothing => None,
+        }
+    }
 }
 
 /// Returns the edge that an event of `kind` creates on the object `cell`.

@@ -11,6 +11,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use blocks::Blocks;
+use core::cell::OnceCell;
 use core::ops::Range;
 use dedup::RecentAccesses;
 use hot::AccessCounts;
@@ -74,6 +75,8 @@ pub(super) struct IdentifyPass {
     /// The instructions that have created an edge through a variable.
     synchronising: BTreeSet<u64>,
     updates: Updates,
+    /// What the launcher has said about instructions, if the pass does not follow atomics.
+    instructions: OnceCell<atomics::Instructions>,
     /// The addresses of the stores that have been reported as harmless.
     harmless: BTreeSet<u64>,
     progress: AllProgress,
@@ -168,6 +171,7 @@ impl IdentifyPass {
             futex_words: Variables::new(),
             synchronising: BTreeSet::new(),
             updates: Updates::default(),
+            instructions: OnceCell::new(),
             harmless: BTreeSet::new(),
             progress,
             frontier: Frontier::new(),
@@ -333,11 +337,11 @@ impl IdentifyPass {
         }
         if is_checked && self.collector.wants_race(access.ip, &access.range) {
             let clock = clock_before.unwrap_or_else(|| clocks.current(me));
-            let update = update.or_else(|| self.as_plain_store(access));
+            let update = update.or_else(|| self.as_plain_store(access)).or_else(|| self.as_plain_read(access));
             self.check_and_save(me, &clock, update.as_ref().unwrap_or(access));
             self.order(me, clocks);
         }
-        if self.variables.overlapping(access.range.clone()).next().is_none() {
+        if !self.is_variable(&access.range) {
             self.may_become_variable(me, access);
             return match self.threads.get(&me).map_or(0, |info| info.repeated) {
                 REPEATED_MAX.. => Later::Pass,
@@ -365,6 +369,8 @@ impl IdentifyPass {
     pub(super) fn by_runtime(&mut self, me: u32, clock: &Clock, touch: Touch, range: Range<u64>, content: Content) {
         if self.detail.watches(&range) {
             let (general, ip) = access_tool::registers();
+            let is_read = touch == Touch::Read && matches!(content, Content::Memory) && self.is_variable(&range);
+            let touch = if is_read { Touch::PlainRead } else { touch };
             self.check_and_save(me, clock, &Access { touch, range, general, ip, content });
         }
     }
@@ -411,8 +417,8 @@ impl IdentifyPass {
             relive_happens_before::Notice::Unused(record) => unused.push(record),
         });
         let (raced, mut brought) = (!pairs.is_empty(), false);
-        for mut race in pairs {
-            race.perhaps_atomic = race.perhaps_atomic && !self.are_plain_stores(&race);
+        for race in pairs {
+            let Some(race) = self.judge(race) else { continue };
             brought |= self.report_race(&race);
             if self.collector.is_learn_only()
                 && race.kind == relive_happens_before::Kind::Accesses

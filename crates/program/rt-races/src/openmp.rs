@@ -6,6 +6,7 @@
 //! parallel region or of a task. [`relive_happens_before::openmp`] keeps the clocks.
 
 mod arguments;
+mod chunk_order;
 mod chunks;
 mod constructs;
 mod functions;
@@ -16,14 +17,15 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+pub(crate) use chunk_order::{Direction, Running};
 use chunks::Chunks;
-pub(crate) use chunks::Running;
+pub(crate) use chunks::unreported_conflicts;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use functions::Abi;
 use private_memory::PrivateMemory;
 use relive_happens_before::openmp::{Member, OpenMp, Task, TaskStack};
-use relive_happens_before::{Clocks, Line, THREADS_MAX};
+use relive_happens_before::{Clock, Clocks, Line, THREADS_MAX};
 use relive_rt::state::control;
 use relive_sys::sync::lock::{Guard, Lock};
 use relive_trace::control::flag;
@@ -171,6 +173,32 @@ impl Constructs {
     #[inline(always)]
     pub(super) fn chunks(&self, thread: u32) -> Option<Guard<'_, Chunks>> {
         self.is_used().then(|| self.threads[thread as usize].chunks.lock())
+    }
+
+    /// Runs `operation`, which applies the edges of the object `key` for thread `me`, and tells that thread's chunks.
+    pub(super) fn synchronise(
+        &self,
+        (me, analysis): (u32, &impl Analysis),
+        key: u64,
+        direction: Direction,
+        operation: impl FnOnce(),
+    ) {
+        let (chunks, clocks) = (&self.threads[me as usize].chunks, analysis.clocks());
+        let mut guard = chunks.lock();
+        if !guard.is_comparing() {
+            guard.depend_on_thread();
+            drop(guard);
+            return operation();
+        }
+        drop(guard);
+        if direction.acquires || direction.releases {
+            analysis.flush();
+        }
+        let has_news = direction.acquires && clocks.has_news(me, key);
+        let before = clocks.with_current(me, Clock::epoch);
+        operation();
+        let after = clocks.with_current(me, Clock::epoch);
+        chunks.lock().synchronised(key, direction, has_news || !direction.releases && before != after, [before, after]);
     }
 
     /// The number of calls of entry points whose meaning is unknown.

@@ -174,6 +174,10 @@ pub mod word {
         pub const UNANSWERED: u64 = 5;
         /// An unknown entry point of OpenMP's runtime was called.
         pub const OPENMP: u64 = 6;
+        /// Bytes of synchronisation variables were loaded by instructions that may be plain or atomic.
+        pub const UNKNOWN_LOADS: u64 = 7;
+        /// A thread ran further chunks of an OpenMP loop, which were not compared with its earlier ones.
+        pub const CHUNKS: u64 = 8;
         /// This value plus an index into [`UNOBSERVED_FUNCTIONS`](super::super::UNOBSERVED_FUNCTIONS): that function
         /// was called.
         pub const FUNCTIONS: u64 = 16;

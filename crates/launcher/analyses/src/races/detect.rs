@@ -159,6 +159,14 @@ fn describe_unobserved(what: u64, which: u64) -> String {
         (word::NATIVE, not_translated::OPENMP) => {
             "what an unknown function of OpenMP's runtime runs and orders".to_owned()
         }
+        (word::NATIVE, not_translated::UNKNOWN_LOADS) => {
+            "bytes that atomic instructions change, whose loads count as atomic for want of debug information or source"
+                .to_owned()
+        }
+        (word::NATIVE, not_translated::CHUNKS) => {
+            "races between chunks of an OpenMP loop or sections that one thread ran, if it may have used data of its own"
+                .to_owned()
+        }
         (word::NATIVE, which @ not_translated::FUNCTIONS..) => {
             match UNOBSERVED_FUNCTIONS.get((which - not_translated::FUNCTIONS) as usize) {
                 Some(name) => format!("what {}() accesses of its caller's memory", name.to_string_lossy()),

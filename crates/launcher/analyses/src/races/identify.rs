@@ -64,6 +64,9 @@ impl Detector {
         lines: &mut WatchedLines,
         on_pass: &mut dyn FnMut(Pass),
     ) -> Result<(RawReport, Replayed), ReplayError> {
+        if self.is_for_races() && !lines.variables.is_empty() {
+            task.folder.answer_queries(&self.replayer).map_err(ReplayError::Races)?;
+        }
         let mut most = self.settle(task, lines, Assumed::Unordered, on_pass)?;
         if self.may_lack_reference_counts(lines, &most) {
             most = self.with_reference_counts(task, lines, most, on_pass)?;

@@ -11,7 +11,7 @@ use relive_sources::Lacking;
 use relive_store::recorded_paths::RecordedPaths;
 use relive_store::source_facts;
 use relive_trace::races::queries::{
-    ATOMIC_CALL, ATOMIC_MOVES, CHUNK_BYTES, END, HEADER_WORDS, Meaning, NO_LINES, SOCKET,
+    ATOMIC_CALL, ATOMIC_MOVES, Answer, CHUNK_BYTES, END, HEADER_WORDS, Meaning, NO_LINES, SOCKET, Traits,
 };
 use std::collections::HashMap;
 use std::fs::File;
@@ -103,12 +103,17 @@ impl Answers<'_> {
         if !classifier.has_lines(address) {
             return vec![NO_LINES];
         }
-        let classes = match query {
+        let instructions = match query {
             ATOMIC_MOVES => classifier.atomic_moves(&(address..address.saturating_add(CHUNK_BYTES))),
-            ATOMIC_CALL => vec![(address, classifier.classify_call(address))],
-            _ => vec![(address, classifier.classify(address))],
+            _ => vec![address],
         };
-        let word = |(instruction, class): (u64, Class)| {
+        let word = |asked: u64| {
+            let (instruction, class, traits) = if query == ATOMIC_CALL {
+                (asked, classifier.classify_call(asked), Traits::NONE)
+            } else {
+                let instruction = classifier.exchange_of(asked).unwrap_or(asked);
+                (instruction, classifier.classify(instruction), classifier.traits(instruction))
+            };
             let meaning = match (&class, classifier.lacking(instruction)) {
                 (_, Some(lacking)) => {
                     let mut known = self.lacking.lock().unwrap_or_else(PoisonError::into_inner);
@@ -121,8 +126,8 @@ impl Answers<'_> {
                 (Class::Plain, _) if !classifier.is_from_library(instruction) => Meaning::Plain,
                 _ => Meaning::Ordering,
             };
-            meaning.pack(instruction)
+            Answer { meaning, traits }.pack(asked)
         };
-        classes.into_iter().map(word).chain([END]).collect()
+        instructions.into_iter().map(word).chain([END]).collect()
     }
 }

@@ -15,7 +15,9 @@ pub enum Language {
     Cpp,
     /// Rust.
     Rust,
-    /// Fortran, assembly and the rest, whose source a race report does not analyse.
+    /// Fortran.
+    Fortran,
+    /// Assembly and the rest, whose source a race report does not analyse.
     Other,
 }
 
@@ -39,7 +41,7 @@ pub struct SourceUnit {
 pub struct CompiledFile {
     /// Its checksum, if the compiler has noted one.
     pub md5: Option<[u8; 16]>,
-    /// The lines and columns of code and of inlined calls. Empty for [`Language::Other`].
+    /// The lines and columns of code and of inlined calls. Empty for Fortran and [`Language::Other`].
     pub positions: BTreeSet<(u32, u32)>,
 }
 
@@ -59,7 +61,7 @@ pub(super) fn read(debug: &Debug, offset: usize) -> Option<SourceUnit> {
     let language = language(&root);
     let mut positions: BTreeMap<u64, Vec<(u32, u32)>> = BTreeMap::new();
     let mut add = |file, line: Option<u64>, column: u64| {
-        if let Some(line) = line.filter(|&line| line > 0 && language != Language::Other) {
+        if let Some(line) = line.filter(|&line| line > 0 && !matches!(language, Language::Fortran | Language::Other)) {
             positions.entry(file).or_default().push((line as u32, column as u32));
         }
     };
@@ -105,6 +107,7 @@ pub(super) fn language_of(language: gimli::DwLang) -> Language {
         }
         gimli::DW_LANG_Rust => Language::Rust,
         _ if language.static_string().is_some_and(|name| name.contains("C_plus_plus")) => Language::Cpp,
+        _ if language.static_string().is_some_and(|name| name.contains("Fortran")) => Language::Fortran,
         _ => Language::Other,
     }
 }

@@ -85,7 +85,7 @@ fn effects(instruction: &Instruction) -> Effects {
 }
 
 /// The base, index, displacement and size of the instruction's memory operand.
-fn operand(instruction: &Instruction) -> (Register, Register, u64, usize) {
+pub(super) fn operand(instruction: &Instruction) -> (Register, Register, u64, usize) {
     let size = instruction.memory_size().size();
     (instruction.memory_base(), instruction.memory_index(), instruction.memory_displacement64(), size)
 }
@@ -94,7 +94,7 @@ fn is_load(instruction: &Instruction) -> bool {
     is_move(instruction) && instruction.op1_kind() == OpKind::Memory
 }
 
-/// Whether the instruction only moves a scalar. Compilers never fold an atomic load or store into another instruction.
+/// Whether the instruction only moves a scalar.
 pub(super) fn is_move(instruction: &Instruction) -> bool {
     use Mnemonic::{Mov, Movd, Movq, Movsd, Movss, Movsx, Movsxd, Movzx, Vmovd, Vmovq, Vmovsd, Vmovss};
     let moves = [Mov, Movzx, Movsx, Movsxd, Movd, Movq, Movss, Movsd, Vmovd, Vmovq, Vmovss, Vmovsd];

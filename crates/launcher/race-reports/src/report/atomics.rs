@@ -32,15 +32,21 @@ pub(super) fn is_perhaps_atomic(access: &Access) -> bool {
 }
 
 /// The instructions of the atomic races on heap blocks. They also access other blocks, for which the detector reported
-/// no further race. Instructions in system libraries are excluded, because all kinds of callers share them.
+/// no further race. Plain loads count on any data, because the detector lets them acquire only if they are listed.
+/// Instructions in system libraries are excluded, because all kinds of callers share them.
 pub(super) fn instructions(atomic: &[Race]) -> Vec<u64> {
     let of_heap = atomic.iter().filter(|race| matches!(race.object, Object::Heap(_)));
-    of_heap.flat_map(own_instructions).collect()
+    let is_plain_load = |access: &&Access| access.kind == AccessKind::Read && access.class == Class::Plain;
+    let loads = atomic.iter().flat_map(|race| &race.accesses).filter(is_plain_load).filter(|access| is_own(access));
+    of_heap.flat_map(own_instructions).chain(loads.map(|access| access.pc)).collect()
 }
 
 pub(super) fn own_instructions(race: &Race) -> impl Iterator<Item = u64> {
-    let own = race.accesses.iter().filter(|access| access.stack.first().is_some_and(|frame| !is_system_module(frame)));
-    own.map(|access| access.pc)
+    race.accesses.iter().filter(|access| is_own(access)).map(|access| access.pc)
+}
+
+fn is_own(access: &Access) -> bool {
+    access.stack.first().is_some_and(|frame| !is_system_module(frame))
 }
 
 /// The reason, if both accesses could be atomic operations.

@@ -4,8 +4,10 @@ use super::cell::CellGuard;
 use super::entry::Entry;
 use super::{History, Host, Stickiness};
 use crate::clock::Clock;
+use crate::epoch::Epoch;
 use crate::finding::Race;
 use crate::lines::{LINE_BYTES, PAGE_LINES, split_lines};
+use alloc::vec::Vec;
 use core::ops::Range;
 use core::sync::atomic::Ordering::SeqCst;
 use core::sync::atomic::fence;
@@ -123,6 +125,13 @@ impl<H: Host> History<'_, H> {
             }
         }
         self.truncate(&mut cell, kept);
+    }
+
+    /// The segments that are remembered to have read a line, each with those bytes.
+    pub fn reads(&self, line: u64) -> Vec<(Epoch, u64)> {
+        let Some(cell) = self.memory.find(line, &self.host) else { return Vec::new() };
+        let entries = (0..cell.count()).map(|index| self.entry(&cell, index).load());
+        entries.filter(|entry| entry.read != 0).map(|entry| (entry.epoch(), entry.read)).collect()
     }
 
     /// The freed bytes of a line.

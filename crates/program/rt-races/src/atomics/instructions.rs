@@ -14,21 +14,21 @@ use core::sync::atomic::Ordering::Relaxed;
 use relive_happens_before::Table;
 use relive_sys::linux::maps;
 use relive_sys::sync::lock::Lock;
-use relive_trace::races::queries::{ATOMIC_CALL, ATOMIC_MOVES, CHUNK_BYTES, INSTRUCTION, Meaning};
+use relive_trace::races::queries::{ATOMIC_CALL, ATOMIC_MOVES, Answer, CHUNK_BYTES, INSTRUCTION, Meaning};
 
 /// A virtual machine has tens of thousands of instructions that touch its atomic variables.
 const RECENT_SLOTS: usize = 1 << 15;
 
 pub(crate) struct Instructions {
     known: Lock<Known>,
-    /// Packed meanings by the low bits of their instruction, which threads read without the lock.
+    /// Packed answers by the low bits of their instruction, which threads read without the lock.
     recent: Box<[AtomicU64]>,
 }
 
 #[derive(Default)]
 struct Known {
     mappings: Vec<Mapping>,
-    meanings: Table<Meaning>,
+    answers: Table<Answer>,
     /// The start of each chunk whose atomic moves are in `moves`.
     chunks: BTreeSet<u64>,
     moves: BTreeSet<u64>,
@@ -69,7 +69,7 @@ impl Known {
 }
 
 impl Instructions {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { known: Lock::default(), recent: (0..RECENT_SLOTS).map(|_| AtomicU64::new(0)).collect() }
     }
 
@@ -78,43 +78,43 @@ impl Instructions {
         let mut known = self.known.lock();
         let chunk = ip - ip % CHUNK_BYTES;
         if known.chunks.insert(chunk) {
-            for (instruction, meaning) in known.ask(ATOMIC_MOVES, chunk).into_iter().flatten().map(Meaning::unpack) {
+            for (instruction, answer) in known.ask(ATOMIC_MOVES, chunk).into_iter().flatten().map(Answer::unpack) {
                 known.moves.insert(instruction);
-                known.meanings.insert(instruction, meaning);
+                known.answers.insert(instruction, answer);
             }
         }
         known.moves.contains(&ip)
     }
 
     #[inline]
-    pub(crate) fn meaning(&self, ip: u64) -> Meaning {
+    pub(crate) fn about(&self, ip: u64) -> Answer {
         self.answer_to(INSTRUCTION, ip)
     }
 
     /// The meaning of the call of libatomic that returns to this address.
     pub(super) fn meaning_of_call(&self, return_address: u64) -> Meaning {
         // No instruction begins at the last byte of a call, so both kinds of answer can share the tables.
-        self.answer_to(ATOMIC_CALL, return_address.saturating_sub(1))
+        self.answer_to(ATOMIC_CALL, return_address.saturating_sub(1)).meaning
     }
 
     #[inline]
-    fn answer_to(&self, query: u64, ip: u64) -> Meaning {
-        match Meaning::unpack(self.recent[ip as usize % RECENT_SLOTS].load(Relaxed)) {
-            (instruction, meaning) if instruction == ip => meaning,
+    fn answer_to(&self, query: u64, ip: u64) -> Answer {
+        match Answer::unpack(self.recent[ip as usize % RECENT_SLOTS].load(Relaxed)) {
+            (instruction, answer) if instruction == ip => answer,
             _ => self.look_up(query, ip),
         }
     }
 
     #[cold]
-    fn look_up(&self, query: u64, ip: u64) -> Meaning {
+    fn look_up(&self, query: u64, ip: u64) -> Answer {
         let mut known = self.known.lock();
-        let meaning = known.meanings.get(&ip).copied().unwrap_or_else(|| {
-            let answer = known.ask(query, ip).and_then(|mut words| words.pop());
-            answer.map_or(Meaning::Ordering, |word| Meaning::unpack(word).1)
+        let answer = known.answers.get(&ip).copied().unwrap_or_else(|| {
+            let word = known.ask(query, ip).and_then(|mut words| words.pop());
+            word.map_or(Answer::UNKNOWN, |word| Answer::unpack(word).1)
         });
-        known.meanings.insert(ip, meaning);
-        self.recent[ip as usize % RECENT_SLOTS].store(meaning.pack(ip), Relaxed);
-        meaning
+        known.answers.insert(ip, answer);
+        self.recent[ip as usize % RECENT_SLOTS].store(answer.pack(ip), Relaxed);
+        answer
     }
 
     /// See [`Updates::is_update`].

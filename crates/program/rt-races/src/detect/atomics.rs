@@ -1,13 +1,15 @@
 //! Applies the edges of atomic instructions as they run: a store to a variable releases, and a load acquires.
 //!
 //! The detection pass may miss an edge, which only makes the identification pass look at more bytes. It logs an atomic
-//! access as a read, which races with a plain store and with a free, but not with another atomic access.
+//! access as a read, which races with a plain store and with a free, but not with another atomic access. `mixed.rs` finds
+//! its races with plain loads.
 //!
 //! In a serial replay no other thread stores during a run. A repeated load therefore has nothing new to acquire and
 //! passes its inline check, provided that the log is drained at the end of each run.
 
 use super::{Detector, Suspects, signal_progress};
 use crate::atomics::{self, Atomics, LAST_LOAD, LastLoad};
+use crate::openmp::Direction;
 use crate::{Pass, access_tool, single_threaded};
 use core::ops::Range;
 use relive_accesses::Kind;
@@ -16,7 +18,7 @@ use relive_happens_before::{Line, split_lines};
 use relive_rt::state::control;
 use relive_rt::state::thread::{self, Thread};
 use relive_trace::control::flag;
-use relive_trace::races::queries::Meaning;
+use relive_trace::races::queries::{Meaning, Traits};
 use relive_trace::races::word;
 
 fn bytes_of(access: &AtomicAccess) -> Range<u64> {
@@ -25,7 +27,9 @@ fn bytes_of(access: &AtomicAccess) -> Range<u64> {
 
 /// Whether the access copies a vector. Compilers do that with any two neighbouring members, and no hand-made lock relies on it.
 fn is_vector_copy(atomics: &Atomics, access: &AtomicAccess) -> bool {
-    access.bytes == 16 && access.kind != Kind::Locked && atomics.instructions.meaning(access.ip) != Meaning::Ordering
+    access.bytes == 16
+        && access.kind != Kind::Locked
+        && atomics.instructions.about(access.ip).meaning != Meaning::Ordering
 }
 
 impl Detector {
@@ -46,21 +50,34 @@ impl Detector {
         if self.pass == Pass::Identify {
             atomics::acquire_pending(me, &self.clocks);
         }
-        self.depend_on_thread(me);
+        let traits = atomics.instructions.about(access.ip).traits;
+        if traits.has(Traits::ON_PLAIN_TYPE) {
+            self.define_mixed(me, &range);
+        } else if access.kind == Kind::Read && self.mixed.overlaps(&range) && atomics.is_plain_load(access.ip, &range) {
+            return self.log_plain_read(atomics, thread, access);
+        } else if access.kind == Kind::Read && traits.has(Traits::UNKNOWN_LOAD) {
+            atomics.unknown_loads.note(access.address, access.bytes);
+        }
         let meaning = atomics.meaning_for(me, access.ip, &range);
-        match access.kind {
-            _ if meaning == Meaning::Relaxed => self.log_read(atomics, thread, access),
+        let kind = if traits.has(Traits::ONLY_STORES) { Kind::Write } else { access.kind };
+        let orders = meaning != Meaning::Relaxed;
+        let direction = Direction { acquires: orders && kind != Kind::Write, releases: orders && kind != Kind::Read };
+        self.synchronise_chunk(me, access.address, direction, || match kind {
+            _ if !orders => self.log_read(atomics, thread, access),
             _ if access_tool::is_of_cxx_runtime(access.ip) => self.count_reference(atomics, thread, access),
             Kind::Read => self.load(atomics, thread, access),
             Kind::Write => self.store(atomics, thread, access, meaning),
-            Kind::Locked => {
-                self.log(access, Kind::Read);
-                self.submit_before_release(thread, access);
-                atomics.variables.each(&range, |variable| self.clocks.acquire_release(me, variable.start));
-                if self.pass == Pass::Identify && !thread.serial.is_on() {
-                    self.load(atomics, thread, access);
-                }
-            }
+            Kind::Locked => self.update(atomics, thread, access),
+        });
+    }
+
+    fn update(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) {
+        let me = thread.index.get();
+        self.log_as_read(me, access, true);
+        self.submit_before_release(thread, access);
+        atomics.variables.each(&bytes_of(access), |variable| self.clocks.acquire_release(me, variable.start));
+        if self.pass == Pass::Identify && !thread.serial.is_on() {
+            self.load(atomics, thread, access);
         }
     }
 
@@ -87,19 +104,47 @@ impl Detector {
         has_news
     }
 
-    /// Logs an access as a read. Its shadow bits stay clear if a later load of these bytes could acquire something.
-    fn log_read(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) {
-        let me = thread.index.get();
+    /// Logs an atomic access. Its shadow bits are set only if a later load of these bytes `may_repeat` unseen.
+    #[inline]
+    fn log_as_read(&self, me: u32, access: &AtomicAccess, may_repeat: bool) {
+        if self.pass == Pass::Detect && self.mixed.overlaps(&bytes_of(access)) {
+            self.log_mixed(me, access, &bytes_of(access), may_repeat);
+        } else {
+            self.log_unmixed(me, access, may_repeat);
+        }
+    }
+
+    #[inline]
+    fn log_unmixed(&self, me: u32, access: &AtomicAccess, may_repeat: bool) {
         if self.pass == Pass::Identify {
             return signal_progress();
         }
-        if thread.serial.is_on() && !self.has_news(atomics, me, access) {
+        if may_repeat {
             return self.log(access, Kind::Read);
         }
         self.touched_range(me, &bytes_of(access));
         for (number, read) in split_lines(bytes_of(access)) {
             self.clocks.with_current(me, |clock| self.check_lines(clock, &[Line { number, read, written: 0 }], None));
         }
+    }
+
+    /// Whether a later load of the access's bytes in this run could acquire nothing.
+    fn may_repeat(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) -> bool {
+        self.pass == Pass::Detect && thread.serial.is_on() && !self.has_news(atomics, thread.index.get(), access)
+    }
+
+    /// Logs an atomic access that has acquired nothing.
+    fn log_read(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) {
+        // An instruction that is always passed to the detector gains nothing from shadow bits.
+        let is_always_passed = access.is_declared && self.mixed.overlaps(&bytes_of(access));
+        let may_repeat = !is_always_passed && self.may_repeat(atomics, thread, access);
+        self.log_as_read(thread.index.get(), access, may_repeat);
+    }
+
+    /// Logs a plain load of a mixed variable.
+    fn log_plain_read(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) {
+        LAST_LOAD.of(thread).set(LastLoad { ip: access.ip, start: access.address, ..LastLoad::default() });
+        self.log_unmixed(thread.index.get(), access, self.may_repeat(atomics, thread, access));
     }
 
     fn load(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) {
@@ -117,21 +162,33 @@ impl Detector {
                 LAST_LOAD.of(thread).set(LastLoad { has_acquired: true, ..load });
                 // A load may race with the plain update that it acquires, so it also belongs to the segment that ends.
                 if atomics.updated.lock().contains_key(&access.address) {
-                    self.log(access, Kind::Read);
+                    self.log_as_read(me, access, true);
                 }
             }
             self.ended(ended);
         });
-        if thread.serial.is_on() { self.log(access, Kind::Read) } else { self.log_read(atomics, thread, access) }
+        self.log_as_read(me, access, thread.serial.is_on());
     }
 
-    /// A plain store releases too, because hand-made locks rely on that.
+    /// An atomic store replaces what the variable has released. A plain one adds to it, because hand-made locks rely on that.
     fn store(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess, meaning: Meaning) {
         let (me, range) = (thread.index.get(), bytes_of(access));
         let is_update = self.pass == Pass::Detect && !access.is_declared && self.check_update(atomics, thread, access);
-        self.log(access, if meaning == Meaning::Plain || is_update { Kind::Write } else { Kind::Read });
+        if meaning == Meaning::Plain || is_update {
+            self.log(access, Kind::Write);
+        } else {
+            self.log_as_read(me, access, true);
+        }
         self.submit_before_release(thread, access);
-        atomics.variables.each(&range, |variable| _ = self.clocks.release(me, variable.start));
+        // Otherwise another thread may yet load the earlier value, or have loaded it and not acquired yet.
+        let replaces = access.is_declared && thread.serial.is_on() && !control::has_flag(flag::DRIVEN);
+        atomics.variables.each(&range, |variable| {
+            if replaces && range.start <= variable.start && variable.end <= range.end {
+                self.clocks.store(me, variable.start);
+            } else {
+                self.clocks.release(me, variable.start);
+            }
+        });
     }
 
     /// Returns whether a store completes a plain read-modify-write. If its own load has acquired something, the history

@@ -23,8 +23,13 @@ impl Detector {
         let is_checked = channels.is_sole(descriptor) || call.result == EBADF;
         channels.follow(me, call);
         drop(channels);
-        if is_checked && matches!(call.effect, Effect::Reads | Effect::Accepts | Effect::Closes) {
+        let uses = [Effect::Reads, Effect::Accepts, Effect::Closes, Effect::Duplicates, Effect::Replaces];
+        if is_checked && uses.contains(&call.effect) {
             self.touch_descriptor(me, descriptor, call.effect == Effect::Closes && call.result == 0);
+        }
+        // `dup2` replaces its target atomically, so other threads may use that meanwhile, but not close it.
+        if call.effect == Effect::Replaces && call.result >= 0 {
+            return self.writes_to(me, call.arguments[1] as u32);
         }
         call.created().into_iter().flatten().filter_map(byte_of).for_each(|byte| self.forget_history(me, &byte));
     }

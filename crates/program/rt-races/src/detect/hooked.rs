@@ -3,7 +3,7 @@
 use super::Detector;
 use crate::annotations::{self, Edges};
 use crate::hooks::{self, Call, Entry, Requests};
-use crate::openmp::Analysis;
+use crate::openmp::{Analysis, Direction};
 use crate::{DetectorEvent, Pass, atomics, misuse, redundant_unlocks, single_threaded};
 use core::ops::Range;
 use relive_happens_before::{Clock, Clocks, Kind, Line, ranges};
@@ -34,7 +34,26 @@ impl Detector {
         }
     }
 
-    /// Ends the comparison of the thread's chunks.
+    /// Runs `operation`, which applies the edges of the object `key`, and tells the thread's chunks.
+    #[inline(always)]
+    pub(super) fn synchronise_chunk(&self, me: u32, key: u64, direction: Direction, operation: impl FnOnce()) {
+        if self.openmp.is_used() {
+            self.openmp.synchronise((me, &ForThread(self, me)), key, direction, operation);
+        } else {
+            operation();
+        }
+    }
+
+    /// The same for an event, which matters only inside a chunk. Without a direction it is like any unknown operation.
+    #[inline(always)]
+    pub(super) fn synchronise_in_chunk(&self, me: u32, key: u64, direction: Option<Direction>, edge: impl FnOnce()) {
+        match direction.filter(|_| self.openmp.chunks(me).is_some_and(|chunks| chunks.is_comparing())) {
+            Some(direction) if !self.openmp.is_inside(me) => self.synchronise_chunk(me, key, direction, edge),
+            _ => edge(),
+        }
+    }
+
+    /// Notes that the thread may have chosen data by its identity.
     #[inline]
     pub(super) fn depend_on_thread(&self, me: u32) {
         if let Some(mut chunks) = self.openmp.chunks(me) {

@@ -41,6 +41,7 @@ impl Detector {
         }
         self.acquire_pending(me);
         atomics::get().inspect(|atomics| atomics.reset_range(range));
+        self.mixed.forget(range);
         self.clocks.forget_range(range.clone());
         self.forget_history(me, range);
     }

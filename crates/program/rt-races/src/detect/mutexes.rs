@@ -4,6 +4,7 @@
 //! copies no clock.
 
 use super::{Detector, key};
+use crate::openmp::Direction;
 use crate::{memory, redundant_unlocks, release_epoch};
 use relive_happens_before::Clock;
 use relive_rt::state::object_clock::ObjectClock;
@@ -12,7 +13,7 @@ use relive_rt::state::thread;
 /// Enters the detector and runs `action` for the calling thread, the mutex whose object clock is at address `cell`, and
 /// its key.
 #[inline(always)]
-fn with_mutex(cell: usize, action: impl FnOnce(&Detector, u32, &ObjectClock, u64)) {
+fn with_mutex(cell: usize, direction: Direction, action: impl FnOnce(&Detector, u32, &ObjectClock, u64)) {
     // SAFETY: the observer keeps the object clock borrowed until this returns.
     let cell = unsafe { &*(cell as *const ObjectClock) };
     let (state, me, key) = (Detector::get(), thread::current().index.get(), key(cell));
@@ -26,7 +27,7 @@ fn with_mutex(cell: usize, action: impl FnOnce(&Detector, u32, &ObjectClock, u64
         memory::prefetch_for_write(record);
     }
     state.check_skipped_unlock(me, cell);
-    action(state, me, cell, key);
+    state.synchronise_in_chunk(me, key, Some(direction), || action(state, me, cell, key));
     // A quiescent phase ends at an event, so its worker must not skip any.
     if state.may_speculate() && !state.quiescence.is_worker(me) {
         redundant_unlocks::set_segment(state.clocks.with_current(me, Clock::epoch));
@@ -47,7 +48,7 @@ impl Detector {
 
 /// Handles a lock by the calling thread that may add an edge. Runs natively.
 pub(crate) extern "C" fn locks(cell: usize) {
-    with_mutex(cell, |state, me, cell, key| {
+    with_mutex(cell, Direction::ACQUIRE, |state, me, cell, key| {
         let Some(last) = release_epoch::last(cell) else { return state.ended(state.clocks.acquire(me, key)) };
         if !state.clocks.with_current(me, |clock| clock.happens_after(last)) {
             state.submit(me);
@@ -59,7 +60,7 @@ pub(crate) extern "C" fn locks(cell: usize) {
 
 /// Handles an unlock by the calling thread. Runs natively.
 pub(crate) extern "C" fn unlocks(cell: usize) {
-    with_mutex(cell, |state, me, cell, key| {
+    with_mutex(cell, Direction::RELEASE, |state, me, cell, key| {
         state.submit_with(
             me,
             #[inline(always)]

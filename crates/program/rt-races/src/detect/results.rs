@@ -25,6 +25,8 @@ impl Detector {
             (not_translated::THREAD, threads),
             unanswered,
             (not_translated::OPENMP, self.openmp.unknown_calls()),
+            (not_translated::UNKNOWN_LOADS, crate::atomics::get().map_or(0, |it| it.unknown_loads.bytes())),
+            (not_translated::CHUNKS, crate::openmp::unreported_conflicts()),
         ] {
             if count > 0 {
                 found.result_file.append(&[word::NATIVE, what, count]);

@@ -167,6 +167,7 @@ impl Detector {
     fn check_without_sticky_reads(&self, clock: &Clock) {
         let is_plain = crate::atomics::get().is_some()
             && self.suspects.is_none()
+            && !self.mixed.is_used()
             && access_tool::touched_lines() <= PREFETCHED_LINES
             && !self.openmp.is_used()
             && !self.openmp.is_inside(clock.epoch().thread())
@@ -321,6 +322,14 @@ impl Detector {
     /// Checks lines of one segment against the history. Their reads may become sticky if the thread's `reads` are
     /// given.
     pub(super) fn check_lines(&self, clock: &Clock, lines: &[Line], reads: Option<&mut ThreadReads>) {
+        if self.mixed.is_used() && self.history.is_some() && !single_threaded::has_one_thread() {
+            self.check_plain_loads(clock, lines);
+        }
+        self.check_history(clock, lines, reads);
+    }
+
+    /// The same, if the reads are no plain loads of mixed variables.
+    pub(super) fn check_history(&self, clock: &Clock, lines: &[Line], reads: Option<&mut ThreadReads>) {
         signal_progress();
         self.report_shared_accesses(lines);
         // The identification pass gets its accesses individually. The only thread's accesses are ignored even when they

@@ -103,7 +103,7 @@ pub(super) fn race(words: &mut Vec<u64>, pair: &RacingPair, certain: bool, acces
 fn access_kind(access: &Record) -> u64 {
     match access.touch {
         Touch::Read if access.content.is_object || access_tool::uses_object(access.stack[0]) => 5,
-        Touch::Read => 0,
+        Touch::Read | Touch::PlainRead => 0,
         Touch::Write | Touch::Update => 1,
         Touch::Locked => 3,
         Touch::Free => 4,

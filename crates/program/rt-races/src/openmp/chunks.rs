@@ -1,16 +1,17 @@
 //! Compares the chunks that one thread runs of a dynamic loop, of `sections` or of `teams`. Any thread could have run
-//! each of them, so they are concurrent.
+//! each of them, so they are concurrent unless a lock or an atomic orders them.
 //!
 //! That does not hold for data that belongs to the thread, which another thread would not have touched. So the thread's
-//! own frames and heap blocks are left out, and nothing is compared once the thread could have chosen data by its
-//! identity: after it has asked for its number, used thread-local storage or an atomic instruction, or taken a lock.
+//! own frames and heap blocks are left out. Conflicts are only counted once the thread could have chosen data by its
+//! identity: after it has asked for its number, used thread-local storage, or synchronised outside a chunk.
 //!
-//! Each section has code of its own, and hardly ever data of its thread. So sections are also compared on older heap blocks,
-//! and around locks, unless both have taken one.
+//! Each section has code of its own, and hardly ever data of its thread. So sections are also compared on older heap blocks.
 
+use super::chunk_order::{ChunkOrder, Direction, Running};
 use crate::tls;
 use alloc::collections::BTreeMap;
 use core::ops::Range;
+use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use relive_happens_before::{Epoch, LINE_BYTES, Line, bytes_of};
 use relive_rt::state::thread;
 
@@ -18,51 +19,64 @@ use relive_rt::state::thread;
 const LINES_MAX: usize = 1 << 10;
 /// The most stack that the frames of a region are taken to use.
 const STACK_BYTES_MAX: u64 = 1 << 30;
+/// The most chunks of a loop that are compared only to count a conflict.
+const COUNTED_CHUNKS_MAX: u64 = 8;
+
+static UNREPORTED: AtomicU64 = AtomicU64::new(0);
+
+/// How often a thread's chunks of a loop have had a conflict that was only counted.
+pub(crate) fn unreported_conflicts() -> u64 {
+    UNREPORTED.load(Relaxed)
+}
 
 /// One thread's chunks in its current region.
 #[derive(Debug, Default)]
 pub(crate) struct Chunks {
     /// The region's frames; `None` if nothing is compared.
     frames: Option<Range<u64>>,
-    /// The number of the running chunk, if any.
-    running: Option<u64>,
-    /// The segment to which `lines` belong. Any synchronisation may order the chunks.
-    segment: Option<Epoch>,
-    lines: BTreeMap<u64, Touched>,
-    is_of_sections: bool,
-    /// A bit for each section that has taken a lock.
-    locking: u64,
-    /// The segment in which the sections began, and the one to which their locks have led.
-    continued: Option<[Epoch; 2]>,
+    depends_on_thread: bool,
+    running: Option<Loop>,
 }
 
-/// The bytes of a line that were read, and those that were written.
+/// The loop or sections of which the thread is running a chunk.
+#[derive(Debug, Default)]
+struct Loop {
+    is_of_sections: bool,
+    order: ChunkOrder,
+    lines: BTreeMap<u64, Touched>,
+    is_counted: bool,
+}
+
+/// The accesses to a line by the last chunk that has touched it, and by the earlier ones.
 #[derive(Debug, Default)]
 struct Touched {
-    by_earlier: [u64; 2],
-    /// By those of the earlier chunks that have taken no lock.
-    by_unlocked: [u64; 2],
-    by_last: [u64; 2],
-    last_chunk: u64,
+    by_earlier: Accesses,
+    by_last: Accesses,
 }
 
-/// A chunk that is compared with the earlier ones of its `segment`.
-#[derive(Clone, Copy)]
-pub(crate) struct Running {
-    pub(crate) number: u64,
-    pub(crate) segment: Epoch,
-    pub(crate) is_section: bool,
-    locking: u64,
+#[derive(Debug, Default)]
+struct Accesses {
+    read: u64,
+    written: u64,
+    /// The step of the latest.
+    step: u64,
 }
 
-impl Running {
-    fn has_locked(&self, chunk: u64) -> bool {
-        chunk < 64 && self.locking >> chunk & 1 != 0
+impl Accesses {
+    fn add(&mut self, later: &Self) {
+        *self = Self { read: self.read | later.read, written: self.written | later.written, step: later.step };
     }
+}
 
-    /// Whether it is concurrent with the chunk that has this number.
-    pub(crate) fn may_race_with(&self, chunk: u64) -> bool {
-        chunk < self.number && !(self.has_locked(chunk) && self.has_locked(self.number))
+impl Touched {
+    /// Adds the running chunk's accesses, and returns the bytes on which they may race with earlier chunks.
+    fn add(&mut self, line: &Line, running: Running) -> u64 {
+        if !running.has(self.by_last.step) {
+            self.by_earlier.add(&core::mem::take(&mut self.by_last));
+        }
+        self.by_last.add(&Accesses { read: line.read, written: line.written, step: running.step });
+        let Accesses { read, written, step } = self.by_earlier;
+        if running.may_race_with(step) { line.written & (read | written) | line.read & written } else { 0 }
     }
 }
 
@@ -74,55 +88,52 @@ impl Chunks {
 
     /// Notes that the thread may have chosen data by its identity.
     pub(crate) fn depend_on_thread(&mut self) {
-        *self = Self::default();
+        self.depends_on_thread = true;
     }
 
     /// Notes that the thread has got another chunk, or that its loop has ended.
     pub(super) fn advance(&mut self, has_chunk: bool) {
-        self.running = (has_chunk && self.frames.is_some()).then(|| self.running.map_or(0, |number| number + 1));
-        if !has_chunk {
-            self.lines.clear();
-            self.is_of_sections = false;
+        if has_chunk && self.frames.is_some() {
+            self.running.get_or_insert_default().order.begin_chunk();
+        } else if let Some(ended) = self.running.take() {
             // What the thread has read under a lock may choose its data from now on.
-            if self.locking != 0 {
-                self.depend_on_thread();
-            }
+            self.depends_on_thread |= ended.order.synchronising_chunks() > 0;
         }
     }
 
     pub(super) fn advance_section(&mut self, has_section: bool) {
-        self.is_of_sections = true;
         self.advance(has_section);
-    }
-
-    /// Notes that the thread takes a lock.
-    pub(super) fn locks(&mut self) {
-        match self.running {
-            Some(section @ ..64) if self.is_of_sections => self.locking |= 1 << section,
-            _ => self.depend_on_thread(),
+        if let Some(sections) = &mut self.running {
+            sections.is_of_sections = true;
         }
     }
 
-    /// Notes that a lock or an unlock has ended the segment `before`.
-    pub(super) fn goes_on(&mut self, before: Epoch, after: Epoch) {
-        self.continued = Some([self.first_segment(before), after]);
+    /// Whether the thread is in a chunk that is compared with others.
+    pub(crate) fn is_comparing(&self) -> bool {
+        let may_count = |it: &Loop| !it.is_counted && it.order.chunks() <= COUNTED_CHUNKS_MAX;
+        self.running.as_ref().is_some_and(|it| !self.depends_on_thread || may_count(it))
     }
 
-    fn first_segment(&self, segment: Epoch) -> Epoch {
-        match self.continued {
-            Some([first, last]) if last == segment => first,
-            _ => segment,
+    /// See [`ChunkOrder::synchronised`].
+    pub(crate) fn synchronised(&mut self, key: u64, direction: Direction, has_news: bool, segments: [Epoch; 2]) {
+        match &mut self.running {
+            Some(running) => running.order.synchronised(key, direction, has_news, segments),
+            None => self.depend_on_thread(),
         }
     }
 
-    /// The running chunk of a thread in `segment`, if it is compared.
-    pub(crate) fn running(&self, segment: impl FnOnce() -> Epoch) -> Option<Running> {
-        Some(Running {
-            number: self.running?,
-            segment: self.first_segment(segment()),
-            is_section: self.is_of_sections,
-            locking: self.locking,
-        })
+    /// Whether the data may be the thread's own. If only one chunk of a loop has synchronised, it may have claimed such
+    /// data for the later ones.
+    fn may_use_own_data(&self) -> bool {
+        let has_claimed = |it: &Loop| !it.is_of_sections && it.order.synchronising_chunks() == 1;
+        self.depends_on_thread || self.running.as_ref().is_some_and(has_claimed)
+    }
+
+    /// The running chunk of a thread in `segment`, and whether it is a section; `None` if its conflicts are no races.
+    pub(crate) fn running(&mut self, segment: impl FnOnce() -> Epoch) -> Option<(Running, bool)> {
+        let is_reported = !self.may_use_own_data();
+        let running = self.running.as_mut().filter(|_| is_reported)?;
+        Some((running.order.running(segment()), running.is_of_sections))
     }
 
     /// Takes accesses of the thread in `segment`, and calls `conflict` with each line and bytes on which chunks conflict.
@@ -130,34 +141,21 @@ impl Chunks {
         let Some(frames) = self.frames.clone() else { return };
         let handle = thread::current().handle.get() as u64;
         let storage = (handle - tls::static_bytes()) / LINE_BYTES..handle / LINE_BYTES;
-        if lines.iter().any(|line| storage.contains(&line.number)) {
-            return self.depend_on_thread();
-        }
-        let Some(running) = self.running(|| segment) else { return };
-        let Running { number: chunk, segment, .. } = running;
-        if self.segment.replace(segment) != Some(segment) {
-            self.lines.clear();
-        }
-        for line in lines {
+        self.depends_on_thread = self.depends_on_thread || lines.iter().any(|line| storage.contains(&line.number));
+        let (is_comparing, is_only_counted) = (self.is_comparing(), self.depends_on_thread);
+        let Some(current) = self.running.as_mut().filter(|_| is_comparing) else { return };
+        let running = current.order.running(segment);
+        for line in lines.iter().filter(|line| !storage.contains(&line.number)) {
             // The line at the top of the frames may also hold the caller's variables.
             let shared = !bytes_of(line.number, &frames);
-            if shared == 0 || self.lines.len() == LINES_MAX && !self.lines.contains_key(&line.number) {
+            if shared == 0 || current.lines.len() == LINES_MAX && !current.lines.contains_key(&line.number) {
                 continue;
             }
-            let touched = self.lines.entry(line.number).or_default();
-            let last = core::mem::replace(&mut touched.last_chunk, chunk);
-            if last != chunk {
-                for (kind, bytes) in core::mem::take(&mut touched.by_last).into_iter().enumerate() {
-                    touched.by_earlier[kind] |= bytes;
-                    touched.by_unlocked[kind] |= if running.has_locked(last) { 0 } else { bytes };
-                }
-            }
-            touched.by_last[0] |= line.read;
-            touched.by_last[1] |= line.written;
-            let [read, written] = if running.has_locked(chunk) { touched.by_unlocked } else { touched.by_earlier };
-            let bytes = (line.written & (read | written) | line.read & written) & shared;
-            if bytes != 0 {
+            let bytes = current.lines.entry(line.number).or_default().add(line, running) & shared;
+            if bytes != 0 && !is_only_counted {
                 conflict(line.number, bytes);
+            } else if bytes != 0 && !core::mem::replace(&mut current.is_counted, true) {
+                UNREPORTED.fetch_add(1, Relaxed);
             }
         }
     }

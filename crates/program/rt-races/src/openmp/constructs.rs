@@ -2,7 +2,7 @@
 //! returns.
 
 use super::functions::{Abi, Function, Object};
-use super::{Analysis, Body, Chunks, Step, arguments};
+use super::{Analysis, Body, Chunks, Direction, Step, arguments};
 use crate::hooks::{Call, word_at};
 use alloc::sync::Arc;
 use core::sync::atomic::Ordering::Relaxed;
@@ -30,7 +30,7 @@ impl<A: Analysis> Step<'_, A> {
                 *self.chunks() = Chunks::below(call.stack);
                 self.requests.ends_single_threaded = true;
             }
-            Function::Lock(_) | Function::TryLock(_) => self.chunks().locks(),
+            Function::Lock(Object::Turn) => self.chunks().depend_on_thread(),
             // The variables of each team lie in the frame of the target region.
             Function::NextTeam if call.arguments[3] as u8 != 0 => {
                 *self.chunks() = self.calls.target_stack.map(Chunks::below).unwrap_or_default();
@@ -125,23 +125,17 @@ impl<A: Analysis> Step<'_, A> {
         }
     }
 
-    fn epoch(&self) -> relive_happens_before::Epoch {
-        self.analysis.clocks().current(self.me).epoch()
-    }
-
     fn lock(&mut self, object: Object, call: &Call) {
         let Some(key) = key(object, call) else { return self.member().take_turn() };
-        let before = self.epoch();
-        self.analysis.clocks().acquire_in_place(self.me, key);
-        self.chunks().goes_on(before, self.epoch());
+        let acquire = || self.analysis.clocks().acquire_in_place(self.me, key);
+        self.constructs.synchronise((self.me, self.analysis), key, Direction::ACQUIRE, acquire);
         self.analysis.set_held(key, true);
     }
 
     fn unlock(&mut self, object: Object, call: &Call) {
         let Some(key) = key(object, call) else { return self.member().pass_turn() };
-        let before = self.epoch();
-        self.analysis.clocks().release(self.me, key);
-        self.chunks().goes_on(before, self.epoch());
+        let release = || _ = self.analysis.clocks().release(self.me, key);
+        self.constructs.synchronise((self.me, self.analysis), key, Direction::RELEASE, release);
         self.analysis.set_held(key, false);
     }
 

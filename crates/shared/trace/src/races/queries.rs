@@ -3,7 +3,7 @@
 //!
 //! Each connection to the Unix socket [`SOCKET`] in the races folder carries one query: [`HEADER_WORDS`] words, followed
 //! by the zero-terminated path of a file. The words are the kind of query, an address, and the start, end and file offset
-//! of the mapping that holds it. The answer is a list of [packed](Meaning::pack) words, which ends with [`END`] or
+//! of the mapping that holds it. The answer is a list of [packed](Answer::pack) words, which ends with [`END`] or
 //! [`NO_LINES`].
 
 /// The name of the socket.
@@ -12,7 +12,8 @@ pub const SOCKET: &str = "queries";
 pub const HEADER_WORDS: usize = 5;
 /// Asks for the meaning of the instruction at the address.
 pub const INSTRUCTION: u64 = 0;
-/// Asks for the atomic moves in the [`CHUNK_BYTES`] from the address on: the stores, and the loads from the stack.
+/// Asks for the atomic moves in the [`CHUNK_BYTES`] from the address on: the stores, the loads from the stack, and
+/// the loads that begin a loop of compare-and-swap.
 pub const ATOMIC_MOVES: u64 = 1;
 /// The size and alignment of the code that one such query covers.
 pub const CHUNK_BYTES: u64 = 4096;
@@ -36,14 +37,63 @@ pub enum Meaning {
     Unsourced,
 }
 
-impl Meaning {
-    /// The meaning and the address of its instruction in one word.
+/// What else the launcher knows of an instruction: a set of the constants below.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Traits(u8);
+
+impl Traits {
+    /// The empty set.
+    pub const NONE: Self = Self(0);
+    /// A load that is certainly not atomic.
+    pub const PLAIN_LOAD: Self = Self(1);
+    /// A load of which neither debug information nor source says whether it is atomic.
+    pub const UNKNOWN_LOAD: Self = Self(2);
+    /// It is part of an atomic write to a variable without an atomic type, which other code may load plainly.
+    pub const ON_PLAIN_TYPE: Self = Self(4);
+    /// A locked instruction that the program means as a store.
+    pub const ONLY_STORES: Self = Self(8);
+
+    /// Whether the set has `one`.
+    pub const fn has(self, one: Self) -> bool {
+        self.0 & one.0 != 0
+    }
+
+    /// This set if `holds`, and otherwise the empty one.
+    #[must_use]
+    pub const fn only_if(self, holds: bool) -> Self {
+        if holds { self } else { Self::NONE }
+    }
+}
+
+impl core::ops::BitOr for Traits {
+    type Output = Self;
+
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+}
+
+/// What the launcher says about one instruction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Answer {
+    /// Whether it is atomic, and orders.
+    pub meaning: Meaning,
+    /// The rest.
+    pub traits: Traits,
+}
+
+impl Answer {
+    /// What stands for the answer about code without line information.
+    pub const UNKNOWN: Self = Self { meaning: Meaning::Ordering, traits: Traits::UNKNOWN_LOAD };
+
+    /// The answer and the address of its instruction in one word.
     pub const fn pack(self, instruction: u64) -> u64 {
-        instruction << 2 | self as u64
+        instruction << 8 | (self.traits.0 as u64) << 2 | self.meaning as u64
     }
 
     /// The inverse of [`Self::pack`].
     pub const fn unpack(word: u64) -> (u64, Self) {
-        (word >> 2, [Self::Ordering, Self::Relaxed, Self::Plain, Self::Unsourced][word as usize & 3])
+        let meaning = [Meaning::Ordering, Meaning::Relaxed, Meaning::Plain, Meaning::Unsourced][word as usize & 3];
+        (word >> 8, Self { meaning, traits: Traits(word as u8 >> 2) })
     }
 }

@@ -74,7 +74,7 @@ pub(super) fn sources_of(table: &LineTable) -> BTreeSet<&Path> {
     let with_code: BTreeSet<usize> = table.rows.iter().filter(|row| row.line != 0).map(|row| row.file).collect();
     let is_wanted = |path: &&Path| match table.language {
         Language::C | Language::Cpp => is_c_source(path),
-        Language::Other => is_fortran(path),
+        Language::Fortran | Language::Other => is_fortran(path),
         Language::Rust => false,
     };
     with_code.into_iter().map(|file| table.files[file].as_path()).filter(is_wanted).collect()
