@@ -4,15 +4,15 @@
 //! all use it.
 
 use crate::exit::{self, ExitWith, OWN_FAILURE};
+use crate::progress::ReplayBar;
 use crate::{describe, embedded, message, missing};
 use anyhow::{Context, Result, bail};
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use relive_analyses::races::saved::SavedRaces;
 use relive_analyses::races::stops::{self, RaceStopError};
 use relive_analyses::races::{self, AnalysisExtras, Pass, RaceAnalysis, scope};
 use relive_binaries::ordered_accesses::{AccessLists, Declared, OrderedAccesses};
 use relive_checkpoints::race_stops::RaceStops;
-use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::program::final_obstacle;
 use relive_processes::restrictions::AddressSpaceLimit;
 use relive_race_reports::raw::Certainty;
@@ -26,8 +26,6 @@ use relive_trace::recording::Recording;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread;
 use std::time::{Duration, Instant};
 
 /// The exit status if races were found, as in `ThreadSanitizer`.
@@ -37,7 +35,8 @@ const RACES: u8 = 66;
 pub(crate) type OrInterrupted<T> = std::result::Result<T, u8>;
 
 /// How to run the race detector.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Settings<'a> {
     pub(crate) allow: Allow,
     pub(crate) suppressions: &'a [PathBuf],
@@ -48,6 +47,8 @@ pub(crate) struct Settings<'a> {
     pub(crate) learnt: Option<&'a Path>,
     /// The time after which the analysis reports what it has.
     pub(crate) time: Option<Duration>,
+    /// The caller records again if the replay diverges, so a report of that replay need not identify any access.
+    pub(crate) needs_whole_run: bool,
     pub(crate) quiet: bool,
     pub(crate) verbose: bool,
     pub(crate) for_hunt: Option<ForHunt>,
@@ -91,9 +92,9 @@ pub(crate) fn first_race(replayer: &Replayer, diverged: &DivergenceReport, setti
     }
     let searching = Replayer::open(replayer.folder(), &embedded::runtime().ok()?, settings.allow).ok()?;
     let searching = searching.until(Instant::now() + CAUSE_SEARCH_TIME);
-    let bar = bar(replayer.recording().events(), settings.quiet).with_message("looking for a data race ");
+    let progress = ReplayBar::of(&searching, "looking for a data race ", settings.quiet).ok()?;
     let options = with_sources(Options::default(), replayer);
-    let analysis = run_passes(searching, &options, AnalysisExtras::default(), &bar, |_| {}).ok()?;
+    let analysis = run_passes(searching, &options, AnalysisExtras::default(), &progress.bar, |_| {}).ok()?;
     // A later race, or one that may be an atomic access, can be an effect of the divergence or no race at all.
     let report = Report::new(&analysis.found, &options);
     report.races.first().filter(|race| race.certainty == Certainty::Certain).map(relive_race_reports::text::headline)
@@ -159,7 +160,12 @@ pub(crate) fn analyse_until_stopped(
     missing::report(&process_tree::cut_off(replayer.recording(), folder), 0, false);
     let (level, program) = (manifest.level, manifest.program.path.as_path().to_owned());
     let ordered = (level == Level::Atomics).then(|| OrderedAccesses::from_manifest(&manifest.accesses));
-    let extras = AnalysisExtras { segments: settings.segments, accesses: ordered.is_some(), ordering_first: false };
+    let extras = AnalysisExtras {
+        segments: settings.segments,
+        accesses: ordered.is_some(),
+        ordering_first: false,
+        needs_whole_run: settings.needs_whole_run,
+    };
     let options = with_sources(options, &replayer);
     let mut analysis = run_detector(replayer, &options, settings, extras)?;
     analysis.found.complete &= unseen.is_empty();
@@ -284,8 +290,8 @@ pub(crate) fn run_detector(
     settings: &Settings<'_>,
     extras: AnalysisExtras,
 ) -> Result<RaceAnalysis> {
-    let bar = bar(replayer.recording().events(), settings.quiet);
-    run_passes(replayer, report, extras, &bar, |pass| announce_pass(pass, settings))
+    let progress = ReplayBar::of(&replayer, "", settings.quiet)?;
+    run_passes(replayer, report, extras, &progress.bar, |pass| announce_pass(pass, settings))
 }
 
 fn run_passes(
@@ -295,38 +301,11 @@ fn run_passes(
     bar: &ProgressBar,
     announce: impl Fn(Pass),
 ) -> Result<RaceAnalysis> {
-    const POLL_INTERVAL: Duration = Duration::from_millis(100);
-    let progress = replayer.progress();
-    let (searching, over) = mpsc::channel::<()>();
-    thread::scope(|scope| {
-        let shown = bar.clone();
-        // Block signals in the progress thread. They must reach the thread that waits for the replay; here they would
-        // kill relive without cleaning up its files.
-        let held = BlockedSignals::new()?;
-        scope.spawn(move || {
-            // The sender is dropped when the analysis ends.
-            while over.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                if let Some(events) = progress.events() {
-                    shown.set_position(events);
-                }
-            }
-            shown.finish_and_clear();
-        });
-        drop(held);
-        let analysis = races::analyse(replayer, report, extras, &mut |pass| {
-            bar.reset();
-            log::debug!("race detector pass: {pass:?}");
-            bar.suspend(|| announce(pass));
-        });
-        drop(searching);
-        Ok(analysis?)
-    })
-}
-
-fn bar(events: u64, quiet: bool) -> ProgressBar {
-    let bar = if quiet { ProgressBar::hidden() } else { ProgressBar::new(events) };
-    let style = ProgressStyle::with_template("{msg}{wide_bar} {human_pos} of {human_len} events, {eta} left");
-    bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+    Ok(races::analyse(replayer, report, extras, &mut |pass| {
+        bar.reset();
+        log::debug!("race detector pass: {pass:?}");
+        bar.suspend(|| announce(pass));
+    })?)
 }
 
 /// The exit status for `report`.

@@ -1,8 +1,9 @@
-//! Records one program or MPI rank and says what the trace holds, for `relive record` and `relive races --live`.
+//! Records one program, MPI job or rank and says what the trace holds, for `relive record` and `relive races --live`.
 
 pub(crate) mod args;
 mod chaos;
 mod flight;
+pub(crate) mod job;
 mod learn;
 mod stackless;
 
@@ -286,20 +287,26 @@ fn report_atomics(partly_known: &[Incomplete]) {
     message::say(line.replace(char::is_control, " "));
 }
 
-/// Says which level `--level auto` has chosen, why, and how to choose the other.
+/// Says which level `--level auto` has chosen and why. It recommends another only on evidence.
 pub(crate) fn report_choice(choice: &Choice) {
     let name = choice.program.file_name().unwrap_or_default().to_string_lossy().replace(char::is_control, " ");
-    let is_complete =
-        || embedded::runtime().is_ok_and(|runtime| Declared::of(&runtime).are_complete(&choice.for_atomics));
     message::say(match &choice.serial {
-        Some(reason) if !choice.for_atomics.is_empty() && is_complete() => format!(
-            "level serial, because {name} {reason}; if it has no data races, --level atomics records it in parallel"
-        ),
-        Some(reason) => format!("level serial, because {name} {reason}; --level sync runs its threads in parallel"),
+        Some(reason) => format!("level serial, because {name} {reason}{}", parallel_advice(choice).unwrap_or_default()),
         None => {
             format!("level sync, because {name} synchronises through pthread calls; data races need --level serial")
         }
     });
+}
+
+/// How a program that gets the serial level could be recorded in parallel, or what that lacks.
+fn parallel_advice(choice: &Choice) -> Option<String> {
+    if choice.for_atomics.is_empty() {
+        return None;
+    }
+    Some(match Declared::of(&embedded::runtime().ok()?).first_incomplete(&choice.for_atomics) {
+        None => "; if it has no data races, --level atomics records it in parallel".to_owned(),
+        Some(file) => format!("; a parallel recording may not replay, because {file}").replace(char::is_control, " "),
+    })
 }
 
 /// Creates the trace folder that the user named, or accepts an existing empty one, and locks it until relive exits.

@@ -90,7 +90,7 @@ impl TimelineArgs {
             message::say(format_args!("replaying once to collect the events{effects}"));
         }
         let mut logs = EventLogs::create(folder).with_context(fail)?;
-        let diverged = match trace.collect(&mut logs, self.allow())? {
+        let diverged = match trace.collect(&mut logs, self.allow(), self.quiet)? {
             Collected::Whole => None,
             Collected::Diverged(why) => Some(why),
             Collected::Interrupted(signal) => {

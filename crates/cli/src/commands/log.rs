@@ -3,6 +3,7 @@
 use crate::exit::{self, ExitWith};
 use crate::mpi::replay::JobReplayOptions;
 use crate::open::{self, Needs, process};
+use crate::progress::ReplayBar;
 use crate::{embedded, message, missing, output};
 use anyhow::{Context, Result};
 use clap::{ArgGroup, Args};
@@ -100,15 +101,20 @@ fn default_process(recording: &Recording, folder: &Path) -> u32 {
 
 /// Prints the rows. The inner result is `None` if their reader has closed the pipe.
 fn print_rows(replayer: Replayer, number: u32, options: LogArgs) -> Result<Option<Result<Summary, LogError>>> {
-    let LogArgs { at, calls, writes, printed, from, to, thread, stack, json, .. } = options;
+    let LogArgs { at, calls, writes, printed, from, to, thread, stack, json, quiet, .. } = options;
     let [lines, last] = [options.lines, options.last].map(|count| count.map(NonZeroUsize::get));
     let query = Query { at, calls, writes, printed, lines, from, to, thread, last, stack };
     let is_watched = std::io::stdout().is_terminal();
     let mut logged = None;
+    let progress = ReplayBar::of(&replayer, "replaying ", quiet)?;
     output::print(|out| {
         let mut print = |row: &Row| {
-            writeln!(out, "{}", if json { output::without_controls(&row.json().to_string()) } else { row.text() })?;
-            if is_watched { out.flush() } else { Ok(()) }
+            let text = if json { output::without_controls(&row.json().to_string()) } else { row.text() };
+            if is_watched {
+                progress.bar.suspend(|| writeln!(out, "{text}").and_then(|()| out.flush()))
+            } else {
+                writeln!(out, "{text}")
+            }
         };
         match relive_logpoints::log(replayer, number, &query, &mut print) {
             Err(LogError::Print(error)) => return Err(error),

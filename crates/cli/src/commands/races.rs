@@ -2,19 +2,24 @@
 
 use crate::detector::{self, RacesFormat, Settings};
 use crate::flags::OtherData;
-use crate::mpi::replay::JobReplayOptions;
+use crate::mpi::replay::{self, JobReplayOptions};
 use crate::open::{self, Needs};
-use crate::output;
 use crate::recorder::args::{Level, RecordArgs};
-use crate::recorder::record_to_folder;
-use anyhow::{Result, bail};
+use crate::recorder::{job, record_to_folder};
+use crate::{message, output};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 use relive_hunt::Findings;
+use relive_race_reports::{Report, Verdict};
+use relive_session::mpi::JobTrace;
 use relive_session::replay::Allow;
+use relive_session::replay::divergence::has_parallel_threads;
+use relive_trace::job::is_job;
+use relive_trace::recording::Recording;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
-use std::path::PathBuf;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 /// Arguments of `relive races`.
 #[derive(Debug, Args)]
@@ -25,8 +30,8 @@ found a race.")]
 pub(crate) struct RacesArgs {
     /// The trace: a folder, a packed trace, or a name in the trace folder [default: the latest]
     trace: Option<PathBuf>,
-    /// For an MPI job, the rank to analyse
-    #[arg(long, value_name = "N", conflicts_with = "live")]
+    /// For an MPI job, the rank to analyse [default: each, until one has a race]
+    #[arg(long, value_name = "N")]
     rank: Option<u32>,
     /// The format of the report
     #[arg(long, value_name = "FORMAT", default_value = "text")]
@@ -64,7 +69,7 @@ pub(crate) struct RacesArgs {
     /// Also report when relive has to repeat a replay
     #[arg(short, long, conflicts_with = "quiet")]
     verbose: bool,
-    /// Record a program first, then look for races in that recording
+    /// Record a program or an MPI job first, then look for races in that recording
     #[arg(long, requires = "program", conflicts_with = "trace")]
     live: bool,
     /// With --live: the level at which to record, as for `relive record` (default: auto)
@@ -84,6 +89,7 @@ impl RacesArgs {
             segments: self.segments,
             learnt: self.learnt.as_deref(),
             time: self.time,
+            needs_whole_run: false,
             for_hunt: self.for_hunt,
             quiet: self.quiet,
             verbose: self.verbose,
@@ -91,30 +97,87 @@ impl RacesArgs {
     }
 }
 
+/// A report, and the exit status if the user has interrupted its analysis.
+type Analysed = (Report, Option<u8>);
+
 /// Looks for races, prints the report on stdout and returns the exit status.
 pub(super) fn run(options: &RacesArgs) -> Result<u8> {
-    let settings = options.settings();
-    let needs = Needs::SelfContained(JobReplayOptions { allow: settings.allow, quiet: options.quiet, verbose: false });
-    let folder = if options.live {
-        record_first(options)?
+    let (report, interrupted) = if options.live {
+        record_and_analyse(options)?
     } else {
-        open::select(open::find_to_replay(options.trace.as_deref())?, options.rank, needs)?
+        analyse_trace(open::find_to_replay(options.trace.as_deref())?, options)?
     };
-    let (report, saved) = detector::analyse_until_stopped(&folder, &settings)?;
     let text = match options.for_hunt {
         Some(_) => serde_json::to_string(&Findings::of(&report))?,
         None if options.json => detector::format_report(&report, RacesFormat::Json, false)?,
         None => detector::format_report(&report, options.format, io::stdout().is_terminal())?,
     };
     output::print(|out| out.write_all(text.as_bytes()))?;
-    Ok(saved.err().unwrap_or(detector::status(&report)))
+    Ok(interrupted.unwrap_or(detector::status(&report)))
 }
 
-fn record_first(options: &RacesArgs) -> Result<PathBuf> {
+fn analyse(folder: &Path, settings: &Settings<'_>) -> Result<Analysed> {
+    let (report, saved) = detector::analyse_until_stopped(folder, settings)?;
+    Ok((report, saved.err()))
+}
+
+fn analyse_trace(folder: PathBuf, options: &RacesArgs) -> Result<Analysed> {
+    let settings = options.settings();
+    let how = JobReplayOptions { allow: settings.allow, quiet: options.quiet, verbose: false };
+    if options.rank.is_none() && is_job(&folder) {
+        return analyse_ranks(&JobTrace::open(&folder)?, how, settings);
+    }
+    analyse(&open::select(folder, options.rank, Needs::SelfContained(how))?, &settings)
+}
+
+/// Returns the report of the first rank with a race, or else of the first whose verdict is open, or else of the last.
+fn analyse_ranks(job: &JobTrace, how: JobReplayOptions, settings: Settings<'_>) -> Result<Analysed> {
+    let ranks: Vec<u32> = (0..job.size()).collect();
+    replay::derive(job, &ranks, how)?;
+    let started = Instant::now();
+    let mut open = None;
+    let mut last = None;
+    for rank in ranks {
+        if !how.quiet {
+            message::say(format_args!("looking for races in rank {rank} of {}", job.size()));
+        }
+        let time = settings.time.map(|time| time.saturating_sub(started.elapsed()));
+        let (report, interrupted) = analyse(&replay::self_contained(job, rank, how)?, &Settings { time, ..settings })?;
+        if report.verdict() == Verdict::Races || interrupted.is_some() {
+            open = Some((rank, (report, interrupted)));
+            break;
+        } else if report.verdict() == Verdict::Clean {
+            last = Some((report, None));
+        } else {
+            open.get_or_insert((rank, (report, None)));
+        }
+    }
+    let Some((rank, analysed)) = open else { return last.context("look for races: the job has no ranks") };
+    if !how.quiet {
+        message::say(format_args!("this is the report of rank {rank}; --rank N gives that of another"));
+    }
+    Ok(analysed)
+}
+
+/// Unless the user has chosen the level, a parallel recording that diverges is replaced by a serial one.
+fn record_and_analyse(options: &RacesArgs) -> Result<Analysed> {
     let level = options.level.unwrap_or(Level::Auto);
     if level == Level::Library {
         bail!("look for races: --level library records too little for that; use another level");
     }
     let recording = RecordArgs { level, ..RecordArgs::for_live_races(options.program.clone(), options.quiet) };
-    Ok(record_to_folder(&recording)?.0)
+    if let Some(folder) = job::record_for_races(&recording)? {
+        return analyse_trace(folder, options);
+    }
+    if options.rank.is_some() {
+        bail!("look for races: the program is no MPI launcher; leave out --rank");
+    }
+    let folder = record_to_folder(&recording)?.0;
+    let needs_whole_run = level == Level::Auto && has_parallel_threads(&Recording::open(&folder)?);
+    let (report, interrupted) = analyse(&folder, &Settings { needs_whole_run, ..options.settings() })?;
+    if !needs_whole_run || report.diverged.is_none() || interrupted.is_some() {
+        return Ok((report, interrupted));
+    }
+    message::say("the replay of this parallel recording has diverged, so the program runs again at the serial level");
+    analyse(&record_to_folder(&RecordArgs { level: Level::Serial, ..recording })?.0, &options.settings())
 }

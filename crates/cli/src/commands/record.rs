@@ -1,13 +1,12 @@
 //! `relive record`: runs a program, an MPI job or a part of the library level, and writes its trace.
 
 mod hunted;
-mod job;
 mod keep_failed;
 mod library;
 
 use crate::detector::{self, RacesFormat, Settings};
 use crate::recorder::args::{Level, RecordArgs, Then};
-use crate::recorder::record_to_folder;
+use crate::recorder::{job, record_to_folder};
 use anyhow::{Result, bail};
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;

@@ -63,7 +63,7 @@ impl Ranks {
             message::say("replaying the job once to match its messages: it reads and writes its files again");
         }
         let mut logs = EventLogs::create(folder)?;
-        match trace.collect(&mut logs, allow)? {
+        match trace.collect(&mut logs, allow, true)? {
             Collected::Whole => {}
             Collected::Diverged(why) => bail!("list the MPI calls of {}: the replay diverged: {why}", folder.display()),
             Collected::Interrupted(signal) => bail!(ExitWith { code: exit::of_signal(signal), message: String::new() }),

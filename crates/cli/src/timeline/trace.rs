@@ -2,6 +2,7 @@
 
 use crate::exit::{ExitWith, OWN_FAILURE};
 use crate::mpi::replay::{JobReplayOptions, Product, derive, needs_library, replay_for, self_contained};
+use crate::progress::ReplayBar;
 use crate::{describe, detector, embedded, mpi, output};
 use anyhow::{Result, bail};
 use relive_analyses::timeline::{collect_events, logged_replay};
@@ -100,13 +101,13 @@ impl Trace {
     }
 
     /// Replays the trace into `logs`.
-    pub(super) fn collect(&mut self, logs: &mut EventLogs, allow: Allow) -> Result<Collected> {
+    pub(super) fn collect(&mut self, logs: &mut EventLogs, allow: Allow, quiet: bool) -> Result<Collected> {
         match self {
-            Self::Program(replayer) => collect_one(replayer, logs),
+            Self::Program(replayer) => collect_one(replayer, logs, quiet),
             Self::Job(job, ranks) if job.is_self_contained() || uses_derived_ranks(job, allow) => {
                 let mut collected = Collected::Whole;
                 for rank in ranks {
-                    match collect_one(rank, logs)? {
+                    match collect_one(rank, logs, quiet)? {
                         Collected::Whole => {}
                         interrupted @ Collected::Interrupted(_) => return Ok(interrupted),
                         diverged @ Collected::Diverged(_) => collected = diverged,
@@ -186,7 +187,8 @@ fn uses_derived_ranks(job: &JobTrace, allow: Allow) -> bool {
     job.are_inputs_refuted() && needs_library(job, allow)
 }
 
-fn collect_one(replayer: &mut Replayer, logs: &mut EventLogs) -> Result<Collected> {
+fn collect_one(replayer: &mut Replayer, logs: &mut EventLogs, quiet: bool) -> Result<Collected> {
+    let _progress = ReplayBar::of(replayer, "replaying ", quiet)?;
     Ok(match collect_events(replayer, logs)? {
         Ending::RecordingEnds(outcome) => {
             logs.ends_early.get_or_insert(describe::why_it_ends(replayer.recording(), outcome));

@@ -126,9 +126,9 @@ fn doctor_and_record_name_the_file_and_what_it_lacks() {
     assert_eq!(gaps_after(build), ["program debug-information"]);
     let recorded = succeeds(&sandbox, "$RELIVE record --level atomics sh -c ./program").stderr;
     assert!(recorded.contains("may be unknown: program has no debug information; build it with -g"), "{recorded}");
-    assert!(
-        succeeds(&sandbox, "$RELIVE record ./program").stderr.contains("--level sync runs its threads in parallel")
-    );
+    let chosen = succeeds(&sandbox, "$RELIVE record ./program").stderr;
+    assert!(chosen.contains("may not replay, because program has no debug information; build it with -g"), "{chosen}");
+    assert!(!chosen.contains("--level"), "{chosen}");
     assert_eq!(gaps_after(&format!("{build} -gdwarf-4")), ["program types"]);
     assert!(gaps_after(&format!("{build} -g")).is_empty());
     assert!(succeeds(&sandbox, "$RELIVE record ./program").stderr.contains("--level atomics records it in parallel"));

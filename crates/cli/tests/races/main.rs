@@ -4,6 +4,7 @@
 extern crate relive_testing;
 
 mod at_race;
+mod atomic_program;
 mod cases;
 mod command;
 mod exits;
@@ -12,6 +13,7 @@ mod judge;
 mod libraries;
 mod oracle;
 mod random;
+mod random_atomics;
 mod random_program;
 mod random_trial;
 mod real_programs;
@@ -22,6 +24,7 @@ mod speculation;
 mod stopping;
 mod stripped;
 mod table;
+mod textbook;
 
 /// The binary under test.
 const RELIVE: &str = env!("CARGO_BIN_EXE_relive");

@@ -59,6 +59,7 @@ pub enum Pass {
 
 /// What a race analysis should find in addition to races, or in their place.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct AnalysisExtras {
     /// Count segments.
     pub segments: bool,
@@ -67,6 +68,8 @@ pub struct AnalysisExtras {
     /// Look first for accesses through which threads synchronise. Look for races only if the recording already orders
     /// all of those, because most races disappear once they are ordered.
     pub ordering_first: bool,
+    /// Identify no access if the detection pass diverges, because the caller then records again.
+    pub needs_whole_run: bool,
 }
 
 /// The result of a race analysis.
@@ -122,11 +125,13 @@ struct Detector {
     is_learning: bool,
     /// A plain replay has diverged, so the passes use strict timestamp order.
     diverges: bool,
+    /// A pass has diverged with relaxed ordering, so the later ones do not try that.
+    is_strict: bool,
 }
 
 impl Detector {
     fn new(replayer: Replayer) -> Self {
-        Self { replayer, is_learning: false, diverges: false }
+        Self { replayer, is_learning: false, diverges: false, is_strict: false }
     }
 
     /// Whether races are wanted, and not the accesses that a later recording should order.
@@ -184,8 +189,9 @@ impl Detector {
         }
         let bytes =
             lines.racing.values().chain(lines.last_reads.values()).map(|bytes| u64::from(bytes.count_ones())).sum();
+        missed.extend(coverage::unchecked_loads(self.replayer.recording(), &lines));
         let mut found = RawReport { complete, unobserved: missed, segments, ..RawReport::default() };
-        let goes_on = self.replayer.goes_on_after(&first.ending);
+        let goes_on = self.replayer.goes_on_after(&first.ending) && !(extras.needs_whole_run && left_at.is_some());
         let ordering = if goes_on && (extras.ordering_first || self.replayer.instrument().stuck_spin.is_some()) {
             self.ordering_pass(&folder, &lines, &found, options, on_pass)?
         } else {
@@ -257,10 +263,11 @@ impl Detector {
         on_pass: &mut dyn FnMut(Pass),
     ) -> Result<Replayed, ReplayError> {
         let stuck_spin = self.replayer.instrument().stuck_spin;
+        let is_strict = self.diverges || self.is_strict;
         let learns = if self.is_learning && flag & flag::RACES_WATCHED != 0 { flag::COLLECT_ACCESSES } else { 0 };
         // A search for accesses to order needs those of OpenMP's runtime too.
         let openmp = if self.is_for_races() { flag::OPENMP_CONSTRUCTS } else { 0 };
-        let flags = flag::TRANSLATED | flag | learns | openmp | if self.diverges { 0 } else { flag::RELAXED_ORDER };
+        let flags = flag::TRANSLATED | flag | learns | openmp | if is_strict { 0 } else { flag::RELAXED_ORDER };
         let instrument = self.replayer.instrument_mut();
         instrument.flags = flags | instrument.flags & flag::IGNORES_LOCKS;
         instrument.races = Some(folder.to_owned());
@@ -268,7 +275,7 @@ impl Detector {
         instrument.event_log = None;
         // Discard the program's output, which the user saw during the recording.
         let mut nowhere = io::sink();
-        if self.diverges || self.replayer.is_solved() {
+        if is_strict || self.replayer.is_solved() {
             return self.replayer.run(&Policy::Timestamps, Some(&mut nowhere));
         }
         let policy = Policy::choose_without_deriving(self.replayer.recording(), self.replayer.folder());
@@ -277,6 +284,7 @@ impl Detector {
         if matches!(&replayed.ending, Ending::Diverged(report) if stuck_spin.is_none() || report.stuck_spin != stuck_spin)
         {
             on_pass(Pass::StrictOrder);
+            self.is_strict = true;
             self.replayer.instrument_mut().flags &= !flag::RELAXED_ORDER;
             // Delete the results of the diverged attempt.
             for kind in [FOUND, RESULTS] {

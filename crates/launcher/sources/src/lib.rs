@@ -18,7 +18,7 @@ mod unit_atomics;
 use file::SourceFile;
 pub use file::read_source;
 use object::Object;
-pub use operations::{Moves, Operation};
+pub use operations::{Moves, Operation, Sides};
 use relive_debuginfo::frames::{is_system, is_system_module};
 use relive_debuginfo::names::{CompiledFile, Frame, Language, SourceUnit, hex, source_units, with_elf};
 use serde::{Deserialize, Serialize};
@@ -171,16 +171,17 @@ impl Sources {
         let module = Frame { module: Some(path.to_string_lossy().into_owned()), ..Frame::default() };
         let Some(binary) = self.binary(path).filter(|_| !is_system_module(&module)) else { return };
         source_units(path, roots, |unit| {
-            let mut has_relaxed = false;
+            let mut has_weak_order = false;
             for file in unit.files.keys().filter(|file| is_own(file)) {
-                has_relaxed |=
-                    self.with_operations(&binary, unit, file, |all| all.iter().any(|it| it.relaxed)) == Ok(true);
+                has_weak_order |= self.with_operations(&binary, unit, file, |all| {
+                    all.iter().any(|it| it.relaxed || it.sides != Sides::Both)
+                }) == Ok(true);
             }
             // The analysis reports what stays unknown.
             if unit.language != Language::Rust {
                 let _ = self.atomics_of(&binary, unit);
             }
-            if has_relaxed || unit.language == Language::Fortran {
+            if has_weak_order || unit.language == Language::Fortran {
                 let _ = self.has_fence(&binary, unit);
             }
         });

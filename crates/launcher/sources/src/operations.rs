@@ -25,6 +25,19 @@ pub enum Moves {
     Perhaps,
 }
 
+/// What an operation that is not relaxed does. Only a read-modify-write has a choice.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Sides {
+    /// It acquires and releases, or its order is not spelled out.
+    #[default]
+    Both,
+    /// It only acquires.
+    Acquire,
+    /// It only releases.
+    Release,
+}
+
 /// What holds for the instructions at the positions `from..=to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
@@ -34,6 +47,9 @@ pub struct Operation {
     pub moves: Moves,
     /// Whether its memory order is relaxed.
     pub relaxed: bool,
+    /// What it does otherwise.
+    #[serde(default)]
+    pub sides: Sides,
 }
 
 impl Operation {
@@ -44,7 +60,12 @@ impl Operation {
             (_, true) => Moves::Stores,
             _ => Moves::Neither,
         };
-        Self { from, to, moves, relaxed: !STRONGER.iter().any(|order| clauses.contains(order)) }
+        let sides = match (clauses.contains(&"acquire"), clauses.contains(&"release")) {
+            (true, false) => Sides::Acquire,
+            (false, true) => Sides::Release,
+            _ => Sides::Both,
+        };
+        Self { from, to, moves, relaxed: !STRONGER.iter().any(|order| clauses.contains(order)), sides }
     }
 }
 
@@ -56,7 +77,7 @@ pub(super) fn at(operations: &[Operation], line: u32, column: Option<u32>) -> Op
         return exact.copied();
     }
     let on_line = operations.iter().find(|it| it.from.0 == line && it.moves != Moves::Neither)?;
-    Some(Operation { moves: Moves::Perhaps, relaxed: false, ..*on_line })
+    Some(Operation { moves: Moves::Perhaps, relaxed: false, sides: Sides::Both, ..*on_line })
 }
 
 pub(super) fn find(tokens: &[Token<'_>]) -> Vec<Operation> {
@@ -87,18 +108,18 @@ pub(super) fn find(tokens: &[Token<'_>]) -> Vec<Operation> {
     found
 }
 
-/// Whether an argument is just the constant for the relaxed order.
-fn is_relaxed_order(argument: &[Token<'_>]) -> bool {
-    let Some(last) = argument.last().filter(|last| has_word(last.text, &["relaxed"])) else { return false };
+/// Whether an argument is just the constant for one of these memory `orders`.
+fn is_order(argument: &[Token<'_>], orders: &[&str]) -> bool {
+    let Some(last) = argument.last().filter(|last| has_word(last.text, orders)) else { return false };
     argument.iter().all(|token| token.kind == Kind::Name || token.text == ":")
-        && (argument.len() == 1 && last.text == "Relaxed"
+        && (argument.len() == 1 && matches!(last.text, "Relaxed" | "Acquire" | "Release")
             || argument.iter().any(|token| has_word(token.text, &["order", "ordering", "atomic", "mo"])))
 }
 
-/// Whether all the orders of a call are relaxed. They are its last arguments.
-fn is_relaxed(function: &str, arguments: &[&[Token<'_>]]) -> bool {
-    let orders = if has_word(function, &["compare", "cas", "cmpxchg"]) && arguments.len() > 3 { 2 } else { 1 };
-    !arguments.is_empty() && arguments.iter().rev().take(orders).all(|argument| is_relaxed_order(argument))
+/// Whether each order of a call is one of `orders`. They are its last arguments.
+fn has_only(function: &str, arguments: &[&[Token<'_>]], orders: &[&str]) -> bool {
+    let count = if has_word(function, &["compare", "cas", "cmpxchg"]) && arguments.len() > 3 { 2 } else { 1 };
+    !arguments.is_empty() && arguments.iter().rev().take(count).all(|argument| is_order(argument, orders))
 }
 
 /// The operations for the call with whose opening parenthesis `code` ends. Compilers place a call at its name, its
@@ -106,14 +127,24 @@ fn is_relaxed(function: &str, arguments: &[&[Token<'_>]]) -> bool {
 fn call(code: &[Token<'_>], arguments: &[&[Token<'_>]]) -> Vec<Operation> {
     let [before @ .., name, parenthesis] = code else { return Vec::new() };
     let moves = if name.kind == Kind::Name { moves_of(name.text) } else { Moves::Neither };
-    let relaxed = is_relaxed(name.text, arguments);
-    if moves == Moves::Neither && !relaxed {
+    let relaxed = has_only(name.text, arguments, &["relaxed"]);
+    let sides = if relaxed {
+        Sides::Both
+    } else if has_only(name.text, arguments, &["relaxed", "acquire", "consume"]) {
+        Sides::Acquire
+    } else if has_only(name.text, arguments, &["relaxed", "release"]) {
+        Sides::Release
+    } else {
+        Sides::Both
+    };
+    let has_order = relaxed || sides != Sides::Both;
+    if moves == Moves::Neither && !has_order {
         return Vec::new();
     }
-    let own = Operation { from: name.start, to: parenthesis.start, moves, relaxed };
+    let own = Operation { from: name.start, to: parenthesis.start, moves, relaxed, sides };
     let is_of_path = |token: &&Token<'_>| token.kind != Kind::Mark || ".->:[]".contains(token.text);
     match before.iter().rev().take_while(is_of_path).last() {
-        Some(receiver) if relaxed => vec![own, Operation { from: receiver.start, moves: Moves::Neither, ..own }],
+        Some(receiver) if has_order => vec![own, Operation { from: receiver.start, moves: Moves::Neither, ..own }],
         _ => vec![own],
     }
 }
@@ -139,7 +170,13 @@ fn openmp(clauses: &[Token<'_>], code: &[Token<'_>]) -> Option<Operation> {
     let from = (clauses.first()?.directive?, 0);
     if clauses[0].text != "atomic" {
         let to = (clauses.last()?.end.0, u32::MAX);
-        return has("reduction").then_some(Operation { from, to, moves: Moves::Neither, relaxed: true });
+        return has("reduction").then_some(Operation {
+            from,
+            to,
+            moves: Moves::Neither,
+            relaxed: true,
+            sides: Sides::Both,
+        });
     }
     let closing = if code.first()?.text == "{" { "}" } else { ";" };
     let to = code.iter().find(|token| token.text == closing)?.start;

@@ -130,17 +130,37 @@ impl Clock {
         own.max(self.others.len() as u32)
     }
 
+    /// Raises `times`, which is at least as wide as this clock, to its components. The compiler vectorises this loop.
+    #[inline]
+    fn raise(&self, times: &mut [u64]) {
+        for (time, &known) in times.iter_mut().zip(&*self.others) {
+            *time = known.max(*time);
+        }
+        self.raise_own(times);
+    }
+
+    #[inline]
+    fn raise_own(&self, times: &mut [u64]) {
+        if self.epoch != Epoch::NONE {
+            let own = &mut times[self.epoch.thread() as usize];
+            *own = self.epoch.time().max(*own);
+        }
+    }
+
     /// The component-wise maximum of both clocks, without an epoch.
     pub(crate) fn merged(&self, other: &Clock) -> PeerTimes {
-        PeerTimes::new(self.width().max(other.width()) as usize, |thread| {
-            self.time_of(thread as u32).max(other.time_of(thread as u32))
-        })
+        let width = self.width().max(other.width()) as usize;
+        let mut merged = PeerTimes::new(width, |thread| vector::component(&self.others, thread));
+        let times = merged.in_place(width).expect("a new vector is not shared");
+        self.raise_own(times);
+        other.raise(times);
+        merged
     }
 
     /// Advances to the thread's next segment, which happens after `other`.
     pub(crate) fn advance_and_merge(&mut self, other: &Clock) {
         match self.others.in_place(self.width().max(other.width()) as usize) {
-            Some(known) => (0..).zip(known).for_each(|(thread, time)| *time = other.time_of(thread).max(*time)),
+            Some(known) => other.raise(known),
             None => self.others = self.merged(other),
         }
         self.epoch = self.epoch.next();

@@ -169,6 +169,13 @@ impl Clocks {
         object.exclusive.as_ref().is_some_and(|left| !self.threads.with_clock(thread, |own| own.covers(left)))
     }
 
+    /// Whether an acquire of the synchronisation variable would put a thread after `segment`.
+    pub fn passes_on(&self, key: u64, segment: Epoch) -> bool {
+        self.objects
+            .get(key)
+            .is_some_and(|object| object.exclusive.as_ref().is_some_and(|it| it.happens_after(segment)))
+    }
+
     #[inline]
     fn acquire_of(&self, object: &Object, thread: u32) -> Option<Clock> {
         let exclusive = object.exclusive.as_ref().and_then(|clock| self.threads.acquire(thread, clock));

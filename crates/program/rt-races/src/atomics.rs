@@ -188,11 +188,16 @@ impl Atomics {
     fn taken_for(&self, by_source: Meaning, ip: u64, range: &Range<u64>) -> Meaning {
         match by_source {
             Meaning::Ordering => Meaning::Ordering,
-            _ if self.futex_words.overlapping(range.clone()).next().is_some() => Meaning::Ordering,
+            _ if self.is_futex_word(range) => Meaning::Ordering,
             Meaning::Plain if self.declared.contains(&ip) => Meaning::Ordering,
             Meaning::Unsourced => self.unsourced,
             known => known,
         }
+    }
+
+    #[inline]
+    pub(crate) fn is_futex_word(&self, range: &Range<u64>) -> bool {
+        !self.futex_words.is_empty() && self.futex_words.overlapping(range.clone()).next().is_some()
     }
 
     /// Forgets the variables in memory that now holds a new object.

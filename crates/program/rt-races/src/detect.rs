@@ -18,7 +18,7 @@ use super::quiescent::Quiescence;
 use super::result_file::ResultFile;
 use super::robust::RobustOwners;
 use super::segment_stats::{self, SegmentStats};
-use super::{DetectorEvent, Pass, redundant_unlocks, release_epoch, single_threaded, thread_names};
+use super::{DetectorEvent, Pass, redundant_unlocks, release_epoch, single_threaded, spinning, thread_names};
 use crate::access_tool;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -174,6 +174,10 @@ impl Detector {
         unsafe { STATE.load(Ordering::Acquire).as_ref() }.expect("the race detector is initialised")
     }
 
+    pub(super) fn clocks(&self) -> &Clocks {
+        &self.clocks
+    }
+
     /// True if accesses may be skipped speculatively.
     pub(super) fn may_speculate(&self) -> bool {
         self.sticky.may_speculate()
@@ -265,6 +269,7 @@ impl Detector {
     }
 
     fn event(&self, me: u32, kind: Kind, cells: &[&ObjectClock], exact: bool) {
+        spinning::has_progressed();
         self.acquire_pending(me);
         self.quiescence.before_event(me, &self.clocks);
         let first = edges::of(kind, cells.first().copied());
@@ -464,6 +469,7 @@ impl Detector {
     /// Handles an access to watched bytes before it executes.
     pub(super) fn access(&self, me: u32, access: &super::Access) -> Later {
         let _entry = self.entry_lock.enter(me);
+        spinning::note(access);
         signal_progress();
         // Ignore the only thread's accesses, as `check_lines` does, unless other processes may be waiting for them.
         let counts = access.touch == Touch::Locked
@@ -488,6 +494,9 @@ fn start(clocks: &Clocks, thread: u32) {
 
 /// Signals progress to the launcher's watchdog, which would otherwise take a long computation for a stuck spin.
 fn signal_progress() {
+    if spinning::is_spinning() {
+        return;
+    }
     let counter = &thread::current().replay.slot().detector_runs;
     // No other thread writes this counter.
     counter.store(counter.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);

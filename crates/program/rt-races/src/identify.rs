@@ -36,6 +36,7 @@ mod findings;
 mod hot;
 mod library_internal;
 mod locks;
+mod mixed;
 mod ordered_accesses;
 mod progress;
 mod recent_stacks;
@@ -418,7 +419,7 @@ impl IdentifyPass {
         });
         let (raced, mut brought) = (!pairs.is_empty(), false);
         for race in pairs {
-            let Some(race) = self.judge(race) else { continue };
+            let Some(race) = self.judge(race, crate::detect::Detector::get().clocks()) else { continue };
             brought |= self.report_race(&race);
             if self.collector.is_learn_only()
                 && race.kind == relive_happens_before::Kind::Accesses

@@ -47,6 +47,7 @@ mod result_file;
 pub(crate) mod robust;
 mod segment_stats;
 mod single_threaded;
+mod spinning;
 mod thread_names;
 mod tls;
 mod translator;

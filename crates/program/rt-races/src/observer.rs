@@ -104,7 +104,7 @@ impl Observer for RaceDetector {
     }
 
     fn acquires(&self, kind: Kind) -> bool {
-        kind != Kind::Atomic && !edges::only_releases(kind)
+        !matches!(kind, Kind::Atomic | Kind::Create | Kind::LibcEnter | Kind::LibcLeave) && !edges::only_releases(kind)
     }
 
     unsafe fn emulated(&self, number: usize, arguments: &[usize; 6], result: isize) {

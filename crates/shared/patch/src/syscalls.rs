@@ -36,14 +36,18 @@ pub use find::{Query, Site, Sites};
 /// `syscall`.
 const CALL: [u8; 2] = [0x0F, 0x05];
 /// The instructions that may follow a `syscall`, each with the routine that executes them instead.
-const AFTER: [(&[u8], unsafe extern "C" fn()); 5] = [
+const AFTER: [(&[u8], unsafe extern "C" fn()); 6] = [
     (&[0x48, 0x3D, 0x00, 0xF0, 0xFF, 0xFF], relive_site_4096),
     (&[0x48, 0x3D, 0x01, 0xF0, 0xFF, 0xFF], relive_site_4095),
     (&[0x3D, 0x00, 0xF0, 0xFF, 0xFF], relive_site_4096_short),
     // glibc's `ioctl` and `pthread_sigmask`.
     (&[0x89, 0xC2, 0x3D, 0x00, 0xF0, 0xFF, 0xFF], relive_site_copied),
     (&[0x89, 0xC2, 0xF7, 0xDA], relive_site_negated),
+    // libgomp's futex calls test for `ENOSYS`.
+    (&[0x48, 0x83, 0xF8, 0xDA], relive_site_38),
 ];
+/// How many of those the old rules have.
+const OLD_AFTER_COUNT: usize = 5;
 const JUMP_BYTES: usize = 5;
 const RET: u8 = 0xC3;
 /// The form of a site that `ret` and padding follow.
@@ -197,6 +201,7 @@ global_asm!(
     routine!("relive_site_4096_short", "cmp eax, -4096"),
     routine!("relive_site_copied", "mov edx, eax\ncmp eax, -4096"),
     routine!("relive_site_negated", "mov edx, eax\nneg edx"),
+    routine!("relive_site_38", "cmp rax, -38"),
     handler = sym HANDLER,
 );
 
@@ -209,11 +214,13 @@ unsafe extern "C" {
     fn relive_site_4096_short();
     fn relive_site_copied();
     fn relive_site_negated();
+    fn relive_site_38();
     static relive_site_4096_call: [u8; CALL.len()];
     static relive_site_4095_call: [u8; CALL.len()];
     static relive_site_4096_short_call: [u8; CALL.len()];
     static relive_site_copied_call: [u8; CALL.len()];
     static relive_site_negated_call: [u8; CALL.len()];
+    static relive_site_38_call: [u8; CALL.len()];
 }
 
 /// Handles a system call, or asks the routine to make it. Gets the number, the arguments, and a pointer to the resume
@@ -251,6 +258,7 @@ pub fn is_syscall(pc: usize) -> bool {
         &raw const relive_site_4096_short_call,
         &raw const relive_site_copied_call,
         &raw const relive_site_negated_call,
+        &raw const relive_site_38_call,
     ];
     calls.iter().any(|call| pc == call.addr() || pc == call.addr() + CALL.len()) || cancellable::is_syscall(pc)
 }

@@ -1,8 +1,7 @@
 //! `relive record --for-hunt`: makes the runs that a hunt asks for, one after the other.
 
-use super::job;
 use crate::recorder::args::RecordArgs;
-use crate::recorder::record_run;
+use crate::recorder::{job, record_run};
 use anyhow::{Context, Result};
 use relive_hunt::{Request, Requests};
 use relive_session::record::Memory;

@@ -3,10 +3,9 @@
 //! The test must have its native verdict, so it runs unrecorded if a recording might change that. The trace has its
 //! final name from the start, because a runner may end a test with `SIGKILL`.
 
-use super::job;
 use crate::exit::{ExitWith, NOT_EXECUTABLE, with_exit_code};
 use crate::recorder::args::{Level, RecordArgs};
-use crate::recorder::{create_named, record_into};
+use crate::recorder::{create_named, job, record_into};
 use crate::{embedded, message, mpi, output};
 use anyhow::{Error, Result, bail};
 use relive_processes::launch::supervise::Outcome;

@@ -8,7 +8,8 @@ use crate::{detector, embedded, message, output};
 use relive_control_block::level::DivergedPrograms;
 use relive_session::mpi::has_started_launcher;
 use relive_session::replay::Replayer;
-use relive_session::replay::divergence::{Remedy, Report};
+use relive_session::replay::divergence::{Remedy, Report, has_parallel_threads};
+use relive_trace::job::is_job;
 use relive_trace::manifest::{Level, Manifest};
 use std::ffi::OsStr;
 use std::path::Path;
@@ -26,7 +27,9 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
     }
     message::say(format_args!("replay {folder} diverged: {rank}{headline}"));
     let advises_hunt = report.remedy == Remedy::RecordSerial && manifest.mpi.is_none() && !options.allow_rebuilt;
-    details_within(DETAILS_MAX - usize::from(advises_hunt), &report.thread_lines, options);
+    let races = races_command(replayer, report, options);
+    let further_lines = usize::from(advises_hunt) + usize::from(races.is_some());
+    details_within(DETAILS_MAX - further_lines, &report.thread_lines, options);
     if replayer.lacks_loader_cache() {
         return message::say(format_args!(
             "likely cause: /etc/ld.so.cache has changed since the recording, and this trace has no copy of it{}",
@@ -47,6 +50,9 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
         .then(|| detector::first_race(replayer, report, &detector::Settings::allowing(options.allow(), options.quiet)))
         .flatten();
     message::say(format_args!("likely cause: {}{}", race.as_ref().unwrap_or(&report.likely), report.timeouts));
+    if let Some(command) = races {
+        message::say(format_args!("to find the data race at which this replay may have gone astray: {command}"));
+    }
     // The recorded failure may never happen again.
     if report.remedy == Remedy::RecordSerial
         && !options.allow_rebuilt
@@ -80,6 +86,28 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
     if !(options.gdb && report.remedy == Remedy::Debug) {
         message::say(advice(report.remedy, replayer.folder(), manifest, options));
     }
+}
+
+/// The command that looks for races in the trace, if one of those could have caused the divergence.
+fn races_command(replayer: &Replayer, report: &Report, options: &ReplayArgs) -> Option<String> {
+    let (recording, folder) = (replayer.recording(), replayer.folder());
+    let manifest = &recording.manifest;
+    let may_race = matches!(report.remedy, Remedy::RecordSerial | Remedy::AllowOtherData)
+        && has_parallel_threads(recording)
+        && !options.allow_rebuilt;
+    let flags = match &manifest.mpi {
+        None if may_race && manifest.environment_recorded => Vec::new(),
+        Some(rank) if may_race => {
+            // An order trace is analysed through a replay of the whole job, which would diverge again.
+            let unchecked = (!manifest.environment_recorded).then(|| "--allow-other-data".to_owned());
+            unchecked.into_iter().chain(["--rank".to_owned(), rank.rank.to_string()]).collect()
+        }
+        _ => return None,
+    };
+    let trace = if manifest.mpi.is_some() { folder.ancestors().find(|it| is_job(it))? } else { folder };
+    let allowed = options.allow_processor.then_some("--allow-processor");
+    let words = ["relive", "races"].into_iter().chain(flags.iter().map(String::as_str)).chain(allowed);
+    Some(output::command(words.map(OsStr::new).chain([trace.as_os_str()])))
 }
 
 /// Makes `--level auto` choose the serial level for the program that diverged.

@@ -2,8 +2,10 @@
 //!
 //! A race analysis of such a recording says nothing about the rest of the run, so its verdict is never "no data races".
 
+use super::WatchedLines;
 use relive_race_reports::raw::{BrokenOff, RawReport, RawUnobserved};
 use relive_trace::layout::stop;
+use relive_trace::manifest::Level;
 use relive_trace::manifest::State;
 use relive_trace::recording::{End, Recording};
 
@@ -52,4 +54,13 @@ pub(super) fn add_gaps(found: &mut RawReport, gaps: impl Iterator<Item = (String
             found.unobserved.push(RawUnobserved { what, count });
         }
     }
+}
+
+/// At the sync level no pass compares locked instructions with plain loads. `--level auto` chooses that level only for
+/// programs that have none of their own.
+pub(super) fn unchecked_loads(recording: &Recording, lines: &WatchedLines) -> Option<RawUnobserved> {
+    let manifest = &recording.manifest;
+    let count = lines.variables.difference(&lines.waited).map(|(_, bytes)| u64::from(bytes.count_ones())).sum();
+    let what = "plain loads of bytes that locked instructions change, which only --level serial checks".to_owned();
+    (manifest.level == Level::Sync && !manifest.level_chosen && count > 0).then_some(RawUnobserved { what, count })
 }

@@ -133,15 +133,17 @@ impl Declared {
         incomplete(loaded.iter().map(|(path, atomics)| (path.as_path(), atomics)))
     }
 
-    /// Whether all atomic accesses of `files` could be found. This is quicker than finding them, and fetches nothing.
-    pub fn are_complete(&self, files: &[PathBuf]) -> bool {
-        let is_complete = |path: &PathBuf| {
+    /// One of `files` whose atomic accesses could not all be found. This is quicker than finding them, and fetches nothing.
+    pub fn first_incomplete(&self, files: &[PathBuf]) -> Option<Incomplete> {
+        if let Some(path) = files.iter().find(|path| file::is_users_and_stripped(path)) {
+            return Some(Incomplete { path: path.clone(), gap: Gap::DebugInformation });
+        }
+        files.iter().filter(|path| !file::is_glibc(path)).find_map(|path| {
             let is_valid = |gap: &Option<Gap>| !may_be_closed(gap.as_ref(), path);
             let find = || Some(File::open(path, &fs::read(path).ok()?, Fetch::Never)?.gap());
-            self.cached("gap-", path, is_valid, find) == Some(None)
-        };
-        !files.iter().any(|path| file::is_users_and_stripped(path))
-            && files.iter().filter(|path| !file::is_glibc(path)).all(is_complete)
+            let gap = self.cached("gap-", path, is_valid, find).unwrap_or(Some(Gap::DebugInformation))?;
+            Some(Incomplete { path: path.clone(), gap })
+        })
     }
 
     fn in_loaded_file(&self, path: PathBuf) -> Option<FileAtomics> {

@@ -5,11 +5,11 @@
 
 use super::loads::{is_move, operand};
 use super::moves::is_in_frame;
-use super::{Class, Classifier, Reason, Shape, shape};
+use super::{Class, Classifier, Reason, Shape, shape, takes_order};
 use iced_x86::{FlowControl, Instruction, Mnemonic};
 use relive_debuginfo::frames::plain;
 use relive_debuginfo::names::{Frame, Language};
-use relive_sources::{Moves, is_library};
+use relive_sources::{Moves, Sides, is_library};
 use relive_trace::races::queries::Traits;
 
 /// The most instructions between the load that begins a loop of compare-and-swap and its `cmpxchg`.
@@ -32,7 +32,11 @@ impl Classifier<'_> {
             (Shape::Locked | Shape::Store | Shape::Update, class) if class.is_atomic() => {
                 let only_stores = instruction.mnemonic() == Mnemonic::Xchg && self.is_store(address) == Some(true);
                 let is_on_plain_type = self.is_on_plain_type(address, &instruction) == Some(true);
-                Traits::ONLY_STORES.only_if(only_stores) | Traits::ON_PLAIN_TYPE.only_if(is_on_plain_type)
+                let sides = self.sides(address);
+                Traits::ONLY_STORES.only_if(only_stores)
+                    | Traits::ON_PLAIN_TYPE.only_if(is_on_plain_type)
+                    | Traits::ONLY_ACQUIRES.only_if(sides == Some(Sides::Acquire))
+                    | Traits::ONLY_RELEASES.only_if(sides == Some(Sides::Release))
             }
             _ => Traits::NONE,
         }
@@ -78,6 +82,18 @@ impl Classifier<'_> {
         })
     }
 
+    /// What the memory order of an atomic instruction promises. A fence in its unit may add the other side.
+    fn sides(&self, address: u64) -> Option<Sides> {
+        let frames = self.symbols.positions(address);
+        let own = frames.iter().position(|frame| !is_library(frame))?;
+        if own > 0 && !takes_order(&frames[own - 1]) {
+            return None;
+        }
+        let (unit, (_, binary)) = (self.symbols.unit(address)?, self.decode(address)?);
+        let sides = self.options.sources.operation(binary, &unit, &frames[own]).ok()??.sides;
+        (sides == Sides::Both || !self.options.sources.has_fence(binary, &unit).ok()?).then_some(sides)
+    }
+
     /// Whether an `xchg` is a sequentially consistent store, which reads nothing.
     fn is_store(&self, address: u64) -> Option<bool> {
         let frames = self.symbols.positions(address);
@@ -105,8 +121,10 @@ impl Classifier<'_> {
                 let exchange = ip.wrapping_add(bias);
                 let is_same = operand(&next) == operand(&load) || is_last_load && self.has_same_line(address, exchange);
                 if next.mnemonic() == Mnemonic::Cmpxchg && is_same {
-                    let is_plain = self.classify(address) == Class::Plain;
-                    return (is_plain && self.traits(exchange).has(Traits::ON_PLAIN_TYPE)).then_some(exchange);
+                    // An atomic load of its own has its own order.
+                    let is_part =
+                        !self.classify(address).is_atomic() || self.classify(address) == self.classify(exchange);
+                    return (is_part && self.traits(exchange).has(Traits::ON_PLAIN_TYPE)).then_some(exchange);
                 }
             } else if !is_load || operand(&next) != operand(&load) {
                 for successor in successors(&next) {

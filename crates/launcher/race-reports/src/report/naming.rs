@@ -95,7 +95,11 @@ impl<'a> Namer<'a> {
         let stack = self.symbols().stack(&raw.stack);
         let pc = raw.stack.addresses.first().copied().unwrap_or(0);
         let is_move = matches!(raw.kind, AccessKind::Read | AccessKind::Write) && raw.stack.exact.contains(&0);
-        let class = if is_move { self.classifier.classify(pc) } else { Class::Plain };
+        let class = if is_move {
+            self.classifier.classify(self.classifier.exchange_of(pc).unwrap_or(pc))
+        } else {
+            Class::Plain
+        };
         let is_open_load = raw.kind == AccessKind::Read && (class.lacks().is_some() || class.lacks_lines());
         Access {
             thread: raw.thread,

@@ -11,6 +11,7 @@ mod thread_pc;
 
 use super::gaps;
 use crate::replay::watchdog::Stuck;
+pub use blame::has_parallel_threads;
 use blame::{NOT_AT_THIS_LEVEL, NOT_RECORDED, SHARES_MEMORY, UNPLACED_SIGNAL, is_vague, with_unplaced_signal};
 use relive_control_block::control_block::ControlBlock;
 use relive_order::Kind;

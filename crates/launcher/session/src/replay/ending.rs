@@ -16,11 +16,12 @@ use relive_trace::recording::End;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::Signal;
+use rustix::thread::futex;
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::ControlFlow;
-use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, SeqCst};
 use std::time::{Duration, Instant};
 
 /// How a replay ended.
@@ -56,8 +57,8 @@ const TRANSLATED_SLOWDOWN: u32 = 8;
 const DETECTOR_SLOWDOWN: u32 = 25;
 /// What the watchdog adds if the accesses around a switch are reported. Their cost does not depend on the run's length.
 const INSPECTION_TIME: Duration = Duration::from_secs(30);
-/// How long the other threads may keep running after a divergence during race analysis. Then the replay is ended
-/// anyway.
+/// How long the other threads may keep running after a divergence during race analysis, and at most the
+/// watchdog's time for user code. Then the replay is ended anyway.
 const OTHER_THREADS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long processes may take to write out their race results before they are killed. This is longer than they wait
 /// for their own threads.
@@ -140,7 +141,7 @@ impl Run<'_> {
                 Woken::Ended(outcome) => return Ok(self.after_first(outcome, &mut watch)),
                 Woken::Alarm => {
                     if self.replayer.instrument.races.is_some() {
-                        self.wait_for_other_threads();
+                        self.wait_for_other_threads(&watch);
                     }
                     Some(self.reported())
                 }
@@ -164,13 +165,23 @@ impl Run<'_> {
     }
 
     /// Waits until no other thread runs. The second access of the race that caused the divergence may be still to come.
-    fn wait_for_other_threads(&self) {
-        let end = Instant::now() + OTHER_THREADS_TIMEOUT;
+    fn wait_for_other_threads(&self, watch: &Watchdog) {
+        let end = Instant::now() + OTHER_THREADS_TIMEOUT.min(watch.user_code_timeout());
         let mut still = 0;
         while still < IDLE_POLLS && !self.is_search_stuck() && Instant::now() < end && !self.replayer.is_out_of_time() {
             std::thread::sleep(POLL_INTERVAL);
             still = if self.any_runs() { 0 } else { still + 1 };
         }
+    }
+
+    /// Lets the other threads of a race analysis go on without the one that spins. One of them may have yet to make the
+    /// store for which it waits, because a race can lead from a high timestamp to a low one.
+    fn give_up_on(&self, thread: u32, watch: &Watchdog) {
+        let slot = &self.shared.turns()[thread as usize];
+        slot.state.store(turn::DIVERGED, SeqCst);
+        slot.sequence.fetch_add(1, SeqCst);
+        let _ = futex::wake(&slot.sequence, futex::Flags::empty(), i32::MAX as u32);
+        self.wait_for_other_threads(watch);
     }
 
     /// Whether this is the race analysis of a search, and its threads only wait for each other.
@@ -194,9 +205,10 @@ impl Run<'_> {
         log::debug!("{left} processes have outlived the request for their race results");
     }
 
-    /// Whether some thread is running or ready to run.
+    /// Whether some thread that has not diverged is running or ready to run.
     pub fn any_runs(&self) -> bool {
-        let used = self.shared.turns().iter().filter(|slot| slot.tid.load(Acquire) != 0);
+        let counts = |slot: &&TurnSlot| slot.tid.load(Acquire) != 0 && slot.state.load(Acquire) != turn::DIVERGED;
+        let used = self.shared.turns().iter().filter(counts);
         let state = |slot: &TurnSlot| procfs::thread_state(slot.pid.load(Acquire), slot.tid.load(Acquire));
         used.filter_map(state).any(|state| state.letter == 'R')
     }
@@ -342,7 +354,13 @@ impl Run<'_> {
             Verdict::AtEnd if self.cut_short() => here(),
             Verdict::AtEnd if still >= EXIT_TIMEOUT => Some(diverged(self.report_context().stuck(self.going_on()))),
             Verdict::Stuck(_) if (complete && self.cut_short()) || self.lacks_processes() => here(),
-            Verdict::Stuck(stuck) => Some(diverged(self.report_context().stuck(stuck))),
+            Verdict::Stuck(stuck) => {
+                let report = self.report_context().stuck(stuck);
+                if let (Stuck::Spins { thread }, Some(_)) = (stuck, &self.replayer.instrument.races) {
+                    self.give_up_on(thread, watch);
+                }
+                Some(diverged(report))
+            }
             Verdict::Going if complete && self.killed_from_outside() && self.has_done_enough(watch, now) => here(),
             Verdict::Going if complete && self.is_cut() && self.is_idle(watch, now) => here(),
             // Threads that run in short bursts without any event count as neither idle nor spinning, so a timeout ends

@@ -32,6 +32,12 @@ fn is_vector_copy(atomics: &Atomics, access: &AtomicAccess) -> bool {
         && atomics.instructions.about(access.ip).meaning != Meaning::Ordering
 }
 
+/// Whether each load gets the value of the last store that the detector has seen. In a parallel or a driven replay another
+/// thread may yet load an earlier one, or have loaded it and not acquired yet.
+fn knows_values(thread: &Thread) -> bool {
+    thread.serial.is_on() && !control::has_flag(flag::DRIVEN)
+}
+
 impl Detector {
     /// Handles an access of `thread` that may synchronise, before it executes.
     #[inline]
@@ -63,22 +69,49 @@ impl Detector {
         let orders = meaning != Meaning::Relaxed;
         let direction = Direction { acquires: orders && kind != Kind::Write, releases: orders && kind != Kind::Read };
         self.synchronise_chunk(me, access.address, direction, || match kind {
+            Kind::Write if !orders => self.store_relaxed(atomics, thread, access),
             _ if !orders => self.log_read(atomics, thread, access),
             _ if access_tool::is_of_cxx_runtime(access.ip) => self.count_reference(atomics, thread, access),
             Kind::Read => self.load(atomics, thread, access),
             Kind::Write => self.store(atomics, thread, access, meaning),
-            Kind::Locked => self.update(atomics, thread, access),
+            Kind::Locked => self.update(atomics, thread, access, traits),
         });
     }
 
-    fn update(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) {
+    /// A read-modify-write passes on what the variable has released, whatever its own order is.
+    fn update(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess, traits: Traits) {
         let me = thread.index.get();
+        let is_exact = knows_values(thread) && !atomics.is_futex_word(&bytes_of(access));
         self.log_as_read(me, access, true);
         self.submit_before_release(thread, access);
-        atomics.variables.each(&bytes_of(access), |variable| self.clocks.acquire_release(me, variable.start));
+        atomics.variables.each(&bytes_of(access), |variable| {
+            if is_exact && traits.has(Traits::ONLY_ACQUIRES) {
+                self.clocks.acquire_in_place(me, variable.start);
+            } else if is_exact && traits.has(Traits::ONLY_RELEASES) {
+                self.clocks.release(me, variable.start);
+            } else {
+                self.clocks.acquire_release(me, variable.start);
+            }
+        });
+        if is_exact && traits.has(Traits::ONLY_ACQUIRES) {
+            // No release stands between this segment and the next.
+            self.repeated_releases.lock().clear();
+        }
         if self.pass == Pass::Identify && !thread.serial.is_on() {
             self.load(atomics, thread, access);
         }
+    }
+
+    /// A load of a relaxed store's value acquires nothing. In C++11 it still does if the same thread has released, and
+    /// the detector grants that to any thread which has acquired the release.
+    fn store_relaxed(&self, atomics: &Atomics, thread: &Thread, access: &AtomicAccess) {
+        let (me, range) = (thread.index.get(), bytes_of(access));
+        atomics.variables.each(&range, |variable| {
+            if knows_values(thread) && variable == range && self.clocks.has_news(me, variable.start) {
+                self.clocks.forget(variable.start);
+            }
+        });
+        self.log_read(atomics, thread, access);
     }
 
     fn defined(&self, thread: &Thread, variable: &Range<u64>) {
@@ -180,8 +213,7 @@ impl Detector {
             self.log_as_read(me, access, true);
         }
         self.submit_before_release(thread, access);
-        // Otherwise another thread may yet load the earlier value, or have loaded it and not acquired yet.
-        let replaces = access.is_declared && thread.serial.is_on() && !control::has_flag(flag::DRIVEN);
+        let replaces = access.is_declared && knows_values(thread);
         atomics.variables.each(&range, |variable| {
             if replaces && range.start <= variable.start && variable.end <= range.end {
                 self.clocks.store(me, variable.start);

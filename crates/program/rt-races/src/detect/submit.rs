@@ -227,7 +227,10 @@ impl Detector {
     #[inline(always)]
     fn take_variables(&self, segment: &mut impl AccessLog, found: &mut Vec<u64>) {
         segment.take_ranges(|range| {
-            self.depend_on_thread(thread::current().index.get());
+            // A pass that follows atomics tells the chunks of each one.
+            if crate::atomics::get().is_none() {
+                self.depend_on_thread(thread::current().index.get());
+            }
             self.variable(word::VARIABLE, &range, found);
         });
     }

@@ -3,13 +3,13 @@
 
 use super::IdentifyPass;
 use super::report_limit::RacingPair;
-use crate::{Access, access_tool, atomics};
+use crate::{Access, atomics};
 use core::ops::Range;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_happens_before::{Clocks, Touch, ranges, split_lines};
 use relive_rt::state::control;
 use relive_trace::control::search::mode;
-use relive_trace::races::queries::{Meaning, Traits};
+use relive_trace::races::queries::Meaning;
 use relive_trace::races::result_file::tag;
 
 impl IdentifyPass {
@@ -52,9 +52,9 @@ impl IdentifyPass {
         if atomics::get().is_some() {
             return;
         }
-        if self.relaxed_instructions.contains(&access.ip)
-            && self.futex_words.overlapping(access.range.clone()).next().is_none()
-        {
+        let is_relaxed = self.relaxed_instructions.contains(&access.ip)
+            || !self.collector.is_learn_only() && self.about(access.ip).meaning == Meaning::Relaxed;
+        if is_relaxed && !self.is_futex_word(&access.range) {
             return;
         }
         if !self.collector.is_learn_only() && self.synchronising.insert(access.ip) {
@@ -93,61 +93,12 @@ impl IdentifyPass {
         });
     }
 
-    /// Returns a store to a variable as an update if it is certainly not atomic, so that it races with locked accesses.
-    pub(super) fn as_plain_store(&self, access: &Access) -> Option<Access> {
-        let is_plain = access.touch == Touch::Write
-            && self.is_variable(&access.range)
-            && atomics::get()?.meaning(access.ip, &access.range) == Meaning::Plain;
-        is_plain.then(|| Access { touch: Touch::Update, range: access.range.clone(), ..*access })
-    }
-
     pub(super) fn is_variable(&self, range: &Range<u64>) -> bool {
         self.variables.overlapping(range.clone()).next().is_some()
     }
 
-    fn traits(&self, ip: u64) -> Traits {
-        let of_pass = || self.instructions.get_or_init(atomics::Instructions::new);
-        atomics::get().map_or_else(of_pass, |atomics| &atomics.instructions).about(ip).traits
-    }
-
-    /// Returns a load of a variable as a plain read if it is certainly not atomic, as in `memcpy`.
-    pub(super) fn as_plain_read(&self, access: &Access) -> Option<Access> {
-        let may_be_plain = access.touch == Touch::Read
-            && self.is_variable(&access.range)
-            && !self.collector.is_learn_only()
-            && !self.atomic_instructions.contains(&access.ip)
-            && self.futex_words.overlapping(access.range.clone()).next().is_none();
-        let is_of_libc = || access_tool::is_of_runtime(access.ip) && !access_tool::is_of_cxx_runtime(access.ip);
-        let is_plain = may_be_plain && (is_of_libc() || self.traits(access.ip).has(Traits::PLAIN_LOAD));
-        is_plain.then(|| Access { touch: Touch::PlainRead, range: access.range.clone(), ..*access })
-    }
-
-    /// Decides whether two unordered accesses to a variable race for certain, may race, or do not.
-    pub(super) fn judge(&self, race: RacingPair) -> Option<RacingPair> {
-        let [Some(older), Some(newer)] = race.records.map(|number| self.records.get(&number)) else {
-            return Some(race);
-        };
-        let writer = match (older.touch, newer.touch) {
-            _ if !race.perhaps_atomic => return Some(race),
-            (Touch::PlainRead, _) => newer,
-            (_, Touch::PlainRead) => older,
-            _ => return Some(RacingPair { perhaps_atomic: !self.are_plain_stores(&race), ..race }),
-        };
-        if self.traits(writer.ip).has(Traits::ON_PLAIN_TYPE) {
-            return Some(RacingPair { perhaps_atomic: false, ..race });
-        }
-        (writer.touch != Touch::Locked).then_some(race)
-    }
-
-    /// Whether the source shows that both accesses to a variable are plain stores. The instructions alone do not: a
-    /// relaxed load and a relaxed store compile to the same update as `hits++`.
-    fn are_plain_stores(&self, race: &RacingPair) -> bool {
-        let Some(atomics) = atomics::get() else { return false };
-        let first_byte = race.address()..race.address() + 1;
-        race.records.iter().all(|number| {
-            let store = self.records.get(number).filter(|record| record.touch == Touch::Update);
-            store.is_some_and(|store| atomics.meaning(store.stack[0], &first_byte) == Meaning::Plain)
-        })
+    pub(super) fn is_futex_word(&self, range: &Range<u64>) -> bool {
+        self.futex_words.overlapping(range.clone()).next().is_some()
     }
 
     /// Makes a range a synchronisation variable from now on.

@@ -50,11 +50,11 @@ use cursor::Cursor;
 pub use end::{busy, failed};
 pub(crate) use end::{has_records_left, park};
 use enter::DepCoverage;
-pub(crate) use enter::enter_tracked;
 pub use enter::{
     await_next, enter, enter_at, enter_holding, enter_independent, enter_notifying, enter_stream, enter_waiting,
     enter_waking, enter_with_dependency,
 };
+pub(crate) use enter::{enter_mapping, enter_tracked};
 pub(crate) use fast_path::try_locked_event;
 pub use fast_path::{leave_mutex, try_fast_path};
 use relive_order::{CheckHash, Kind};

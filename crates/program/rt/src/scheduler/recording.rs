@@ -3,6 +3,7 @@
 //! Except for the requests, everything here runs natively in a hook of the translator.
 
 mod deciding;
+mod polling;
 mod requests;
 
 use super::queue::{self, Locked, Poll, Queue};
@@ -18,7 +19,8 @@ use crate::upcalls::positioned;
 use core::cell::Cell;
 use core::ptr::null_mut;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
-use deciding::{decide_at_point, decide_when_due, delay_stores, takes_point};
+use deciding::{decide_at_point, decide_when_due, delay_stores, polls, takes_point};
+use polling::Probes;
 use relive_dbi::{Cause, Context, Pace};
 use relive_strategy::{Decision, Planned, Slice};
 use relive_sys::linux::clock::Deadline;
@@ -69,6 +71,7 @@ pub(super) struct State {
     steps_left: Cell<u64>,
     postponed: Cell<Decision>,
     pauses: Cell<u32>,
+    probes: Cell<Probes>,
     /// How often it has reached a named access.
     hits: Cell<u64>,
     /// Its ticks when it last added its work to the budget.
@@ -109,6 +112,7 @@ impl State {
         steps_left: Cell::new(0),
         postponed: Cell::new(Decision::Yield),
         pauses: Cell::new(0),
+        probes: Cell::new(Probes::NEW),
         hits: Cell::new(0),
         credited: Cell::new(0),
         is_spared: Cell::new(false),
@@ -168,7 +172,9 @@ fn set_budget(thread: &Thread) {
     } else {
         // The slices of a thread without a rival stay short, and need not end at an exact tick.
         let most = if state.is_alone.get() { left.saturating_mul(LATE_END_FACTOR) } else { left };
-        progress.allow_between(left.min(CHECK_INTERVAL / 2), most.min(2 * CHECK_INTERVAL));
+        let probe = if policy::is_chaotic() { u64::MAX } else { state.probes.get().ticks_left(progress.ticks()) };
+        let latest = most.min(2 * CHECK_INTERVAL).min(probe.saturating_mul(2));
+        progress.allow_between(left.min(CHECK_INTERVAL / 2).min(probe), latest);
     }
     if has_arrived_signal() {
         request_stop(thread);
@@ -285,6 +291,7 @@ pub(super) fn resume(thread: &Thread, wake: Wake) {
     thread.serial.run_start.set(thread.serial.progress().ticks());
     state.steps_left.set(0);
     state.is_alone.set(false);
+    state.probes.update(|probes| probes.at_new_run(thread.serial.progress().ticks()));
     start_slice(thread);
 }
 
@@ -396,7 +403,8 @@ pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace
     {
         return pace;
     }
-    let is_spinning = is_new && code::is_pause(ip) && state.at_pause() == Decision::Yield;
+    let is_spinning =
+        is_new && (code::is_pause(ip) && state.at_pause() == Decision::Yield || polls(thread, context, cause));
     let mut decision = if cause == Cause::Due { decide_when_due(thread, context) } else { Decision::Continue };
     let mut is_by_point = cause == Cause::Point;
     if is_point && decision == Decision::Continue && state.steps_left.get() == 0 {

@@ -3,7 +3,7 @@
 //! The result depends only on the code's bytes, so the scan cache shares it between the processes of a session.
 
 use super::branch_targets::each_branch_into;
-use super::{AFTER, BEFORE, CALL, CANCELLABLE, JUMP_BYTES, RET, RETURNS, cancellable};
+use super::{AFTER, BEFORE, CALL, CANCELLABLE, JUMP_BYTES, OLD_AFTER_COUNT, RET, RETURNS, cancellable};
 use crate::analysis::byte_scan::each_pair;
 use crate::analysis::functions::Found;
 use crate::old_rules;
@@ -131,7 +131,8 @@ fn form_of(code: &[u8], at: usize) -> Option<usize> {
         [RET, first, second, ..] if PADDING.contains(&[*first, *second]) => Some(RETURNS),
         _ => None,
     };
-    AFTER.iter().position(|(bytes, _)| after.starts_with(bytes)).or_else(returns).or_else(loads_number)
+    let compares = AFTER.iter().position(|(bytes, _)| after.starts_with(bytes));
+    compares.filter(|index| !old_rules::forbid(index + 1, OLD_AFTER_COUNT)).or_else(returns).or_else(loads_number)
 }
 
 #[cfg(test)]

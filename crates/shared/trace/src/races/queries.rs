@@ -52,10 +52,14 @@ impl Traits {
     pub const ON_PLAIN_TYPE: Self = Self(4);
     /// A locked instruction that the program means as a store.
     pub const ONLY_STORES: Self = Self(8);
+    /// A read-modify-write whose memory order is `acquire`.
+    pub const ONLY_ACQUIRES: Self = Self(16);
+    /// One whose memory order is `release`.
+    pub const ONLY_RELEASES: Self = Self(32);
 
-    /// Whether the set has `one`.
-    pub const fn has(self, one: Self) -> bool {
-        self.0 & one.0 != 0
+    /// Whether the set has any of `others`.
+    pub const fn has(self, others: Self) -> bool {
+        self.0 & others.0 != 0
     }
 
     /// This set if `holds`, and otherwise the empty one.

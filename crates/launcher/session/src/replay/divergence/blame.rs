@@ -10,6 +10,7 @@ use relive_processes::program::final_obstacle;
 use relive_sys::linux::signal::numbers;
 use relive_trace::control::flag;
 use relive_trace::manifest::Level;
+use relive_trace::recording::Recording;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The cause of a divergence that shows nothing but a difference.
@@ -33,6 +34,17 @@ const SHARED_FILE: &str =
 /// Whether the cause `likely` says only that something was not recorded.
 pub(super) fn is_vague(likely: &str) -> bool {
     likely == NOT_RECORDED || likely.ends_with(NOT_AT_THIS_LEVEL)
+}
+
+/// Whether a process has threads that ran in parallel. Those of an MPI library are not in the trace.
+pub fn has_parallel_threads(recording: &Recording) -> bool {
+    let has_siblings = |thread| recording.process_of(thread).is_some_and(|process| process.threads.len() > 1);
+    // `--level auto` chooses for each process.
+    let is_all_serial = recording.manifest.level == Level::Serial && !recording.manifest.level_chosen;
+    let is_scheduled = |thread| recording.thread(thread).is_some_and(|thread| !thread.schedule.is_empty());
+    let is_first =
+        |thread| recording.process_of(thread).is_some_and(|process| process.threads.first() == Some(&thread));
+    !is_all_serial && (0..recording.thread_count()).any(|it| is_first(it) && has_siblings(it) && !is_scheduled(it))
 }
 
 /// Puts [`UNPLACED_SIGNAL`] before the vague cause `likely`.

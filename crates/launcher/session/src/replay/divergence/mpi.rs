@@ -1,10 +1,9 @@
 //! Reports of divergences in the MPI calls of a rank.
 
-use super::{Remedy, Report, ReportContext};
+use super::{Remedy, Report, ReportContext, has_parallel_threads};
 use crate::mpi::function_name;
 use relive_trace::control::Divergence;
 use relive_trace::control::rank::likely;
-use relive_trace::manifest::Level;
 use relive_trace::recording::Recording;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
@@ -26,12 +25,6 @@ const RANKS_MAX: usize = 16;
 /// Whether `--allow-other-data` accepts a divergence with this likely cause.
 pub(super) fn is_other_data(likely: &str) -> bool {
     [OTHER_DATA, OTHER_SENT_DATA, OTHER_SENT_DATA_WITH_THREADS].contains(&likely)
-}
-
-/// Whether a process of the rank has threads that ran in parallel. Those of the MPI library are not in the trace.
-fn has_parallel_threads(recording: &Recording) -> bool {
-    let has_threads = |thread| recording.process_of(thread).is_some_and(|process| process.threads.len() > 1);
-    recording.manifest.level != Level::Serial && (0..recording.thread_count()).any(has_threads)
 }
 
 /// What is known about the cause of other calls or other output.

@@ -36,12 +36,12 @@ pub(super) const MAP_NORESERVE: usize = 0x4000;
 /// The arguments must be valid for the system call.
 pub(super) unsafe fn replay(number: usize, arguments: &[usize; 6]) -> isize {
     let taken = replayed::take(number);
-    replay::enter(Kind::LibcCall, 0);
+    replay::enter_mapping();
     let mut space = replay::after_last_holder(|| SPACE.lock_unordered());
     sources::follow(number, arguments, taken.result);
     if number == MMAP && is_shared_file(arguments, &taken) {
         replay::leave(Kind::LibcCall, &[internal(Internal::Memory)], false);
-        replay::enter(Kind::LibcCall, 0);
+        replay::enter_mapping();
         // SAFETY: guaranteed by the caller; the address is the recorded one.
         let file = unsafe { replay_shared(arguments, taken.result as usize, taken.filler().as_new()) };
         Action::ReusesMemory(taken.result as usize, arguments[1]).report();

@@ -55,6 +55,8 @@ pub(super) enum EarlyEntry<'a> {
     Owned,
     /// No early entry, but the event observes nothing of other threads, so it need not wait for diverged ones.
     Independent,
+    /// Like [`Self::Never`], for a change of the address space. A diverged thread keeps its memory, so a conflict is unlikely.
+    AddressSpace,
 }
 
 /// Waits for the turn of the calling thread's next event, which must be of `kind`. `pc` is the program's call site.
@@ -120,6 +122,12 @@ pub fn enter_independent(kind: Kind, pc: usize) {
     enter_on(kind, pc, EarlyEntry::Independent);
 }
 
+/// Like [`enter`], for an event that maps or unmaps memory.
+#[inline]
+pub(crate) fn enter_mapping() {
+    enter_on(Kind::LibcCall, 0, EarlyEntry::AddressSpace);
+}
+
 /// Waits for the turn of the calling thread's next event without entering it. For callers that take a lock before the
 /// event, if threads with earlier events take the same lock at unrecorded moments.
 pub fn await_next() {
@@ -173,8 +181,9 @@ fn enter_slow(kind: Kind, pc: usize, early: EarlyEntry<'_>) {
     if thread.vfork.runs_alone() {
         return;
     }
-    let may_be_held_up =
-        scheduler::is_driven() && !matches!(early, EarlyEntry::Never) && r.next_time.get() > r.safe.get();
+    let may_be_held_up = scheduler::is_driven()
+        && !matches!(early, EarlyEntry::Never | EarlyEntry::AddressSpace)
+        && r.next_time.get() > r.safe.get();
     let is_relaxed = control::has_flag(flag::RELAXED_ORDER)
         || may_be_held_up && turn::is_held_up(slot, thread.index.get(), r.next_time.get());
     if is_relaxed || r.policy.get() == Policy::Deriving {
@@ -288,7 +297,7 @@ impl Replay {
         if !are_accesses_wanted() {
             return SkipDiverged::Never;
         }
-        if matches!(early, EarlyEntry::Independent) || !observers().acquires(kind) {
+        if matches!(early, EarlyEntry::Independent | EarlyEntry::AddressSpace) || !observers().acquires(kind) {
             return SkipDiverged::Always;
         }
         self.awaited(kind, early)
@@ -301,7 +310,7 @@ impl Replay {
     fn awaited<'a>(&self, kind: Kind, early: EarlyEntry<'a>) -> Option<(u64, Option<ObjectTurn<'a>>)> {
         let time = self.next_time.get();
         match early {
-            EarlyEntry::Never | EarlyEntry::Independent => Some((time, None)),
+            EarlyEntry::Never | EarlyEntry::Independent | EarlyEntry::AddressSpace => Some((time, None)),
             EarlyEntry::Owned => None,
             // Without a dependency the gap exceeds every timestamp, so the subtraction gives `None`.
             EarlyEntry::Dependency => time.checked_sub(self.gap(kind)).map(|old| (old, None)),

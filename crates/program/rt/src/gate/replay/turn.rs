@@ -241,6 +241,11 @@ pub(crate) fn comes_soon(index: u32, time: u64) -> bool {
         if has_come(index, time) {
             return true;
         }
+        if earlier(index, time).any(|(_, slot)| slot.state.load(Ordering::Acquire) == state::DIVERGED)
+            && are_accesses_wanted()
+        {
+            return false;
+        }
         if round < YIELDS {
             syscall::sched_yield();
         } else {

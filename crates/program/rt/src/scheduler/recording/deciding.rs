@@ -24,6 +24,18 @@ pub(super) fn takes_point(thread: &Thread, context: &Context, cause: Cause) -> b
     is_taken
 }
 
+/// Whether the thread polls. The strategies of `--chaos` have their own rules, on which recipes depend.
+pub(super) fn polls(thread: &Thread, context: &Context, cause: Cause) -> bool {
+    let state = &thread.serial.recording;
+    if cause != Cause::Due || policy::is_chaotic() || state.steps_left.get() > 0 {
+        return false;
+    }
+    let mut probes = state.probes.get();
+    let is_found = probes.at_stop(context, thread.serial.progress().ticks(), || has_rival(thread));
+    state.probes.set(probes);
+    is_found
+}
+
 /// Returns the pace if the stop belongs to a search for stores to delay.
 pub(super) fn delay_stores(thread: &Thread, context: &Context, is_new: bool, is_scripted: bool) -> Option<Pace> {
     let state = &thread.serial.recording;

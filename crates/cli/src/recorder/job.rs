@@ -1,9 +1,9 @@
-//! `relive record` of an MPI job.
+//! Records an MPI job through its launcher, or one of its ranks.
 
+use super::args::{Level, RecordArgs};
+use super::{create_named, record_into, report_choice};
 use crate::exit::{OWN_FAILURE, with_exit_code};
 use crate::mpi::{fresh_name, own_command, reported_once};
-use crate::recorder::args::{Level, RecordArgs};
-use crate::recorder::{create_named, record_into, report_choice};
 use crate::{describe, message, output};
 use anyhow::{Context, Result, anyhow, bail};
 use relive_control_block::level::has_openmp_teams;
@@ -27,7 +27,7 @@ use std::time::SystemTime;
 
 /// Records a job or one of its ranks, and returns the exit status; `None` if the command has nothing to do with MPI
 /// jobs.
-pub(super) fn run(options: &RecordArgs) -> Result<Option<u8>> {
+pub(crate) fn run(options: &RecordArgs) -> Result<Option<u8>> {
     if let Some(member) = Member::from_environment() {
         let member = Member { job: options.job.clone().unwrap_or(member.job), ..member };
         let is_of_job =
@@ -61,6 +61,23 @@ pub(super) fn run(options: &RecordArgs) -> Result<Option<u8>> {
     Ok(None)
 }
 
+/// Records the job that `options.program` launches, for `relive races --live`. Returns its trace; `None` if that program
+/// is no MPI launcher.
+pub(crate) fn record_for_races(options: &RecordArgs) -> Result<Option<PathBuf>> {
+    let Some(launcher) = Launcher::of(&Program::find_any(&options.program).map_err(with_exit_code)?)? else {
+        return Ok(None);
+    };
+    // A race that changes a message would make the replay of a parallel recording diverge.
+    let level = if options.level == Level::Auto { Level::Serial } else { options.level };
+    let folder = Store::from_environment()?.create(launcher.program())?;
+    let options = RecordArgs { level, environment: false, ..options.clone() };
+    let status = record_with_launcher(launcher, &options, |_| Ok(TraceFolder::created(folder.clone())))?;
+    if !job::is_job(&folder) {
+        bail!("look for races: the MPI launcher has ended with status {status} before any rank was recorded");
+    }
+    Ok(Some(folder))
+}
+
 fn check(options: &RecordArgs) -> Result<()> {
     let unsupported = [
         (
@@ -84,7 +101,7 @@ fn check(options: &RecordArgs) -> Result<()> {
 }
 
 /// Whether the options need a self-contained trace. The default trace is one too, but gives way to an order trace.
-pub(super) fn asks_for_inputs(options: &RecordArgs) -> bool {
+pub(crate) fn asks_for_inputs(options: &RecordArgs) -> bool {
     options.messages
         || options.environment
         || matches!(options.level, Level::Atomics | Level::Serial)
@@ -218,7 +235,7 @@ fn rank_command(options: &RecordArgs, folder: &Path, chaos: Option<&Chaos>) -> R
 }
 
 /// Records the job into the folder that `create` makes for its program.
-pub(super) fn record_with_launcher(
+pub(crate) fn record_with_launcher(
     launcher: Launcher,
     options: &RecordArgs,
     create: impl FnOnce(&OsStr) -> Result<TraceFolder>,
