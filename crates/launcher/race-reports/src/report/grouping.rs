@@ -6,7 +6,7 @@
 //! heap blocks are distinguished only by location. Suppressed races are never merged with unsuppressed ones.
 
 use super::Race;
-use crate::raw::{Certainty, RaceKind};
+use crate::raw::{AccessKind, Certainty, RaceKind};
 use relive_debuginfo::frames::identifying_frames;
 use relive_debuginfo::names::Frame;
 use std::collections::BTreeMap;
@@ -30,10 +30,17 @@ pub(super) fn group(races: Vec<Race>) -> Vec<Race> {
         race.lines.iter().for_each(|(&line, bytes)| *lines.entry(line).or_default() |= bytes);
         if race.certainty < group.certainty {
             *group = race;
+        } else if has_atomic_and(&race, AccessKind::Write) && has_atomic_and(group, AccessKind::Read) {
+            // Of a plain update, the store shows better than the load that an atomic one is lost.
+            *group = Race { certainty: group.certainty, ..race };
         }
         (group.count, group.lines) = (count, lines);
     }
     groups
+}
+
+fn has_atomic_and(race: &Race, other: AccessKind) -> bool {
+    [AccessKind::AtomicWrite, other].iter().all(|&kind| race.accesses.iter().any(|access| access.kind == kind))
 }
 
 fn key(race: &Race) -> Key {
