@@ -149,3 +149,8 @@ fn a_live_analysis_takes_a_job_and_finds_the_rank() {
     let ended = site.run("relive races T").expect_code(66);
     assert!(ended.stderr.contains("the report of rank 1"), "{}", ended.stderr);
 }
+
+#[test(full)]
+fn the_first_load_of_a_reduction_is_part_of_it() {
+    expect(&built("gcc -O2", "sums.c"), "--live -- ./p", &[]);
+}

@@ -470,7 +470,7 @@ impl Detector {
     pub(super) fn access(&self, me: u32, access: &super::Access) -> Later {
         let _entry = self.entry_lock.enter(me);
         spinning::note(access);
-        signal_progress();
+        spinning::signal_progress();
         // Ignore the only thread's accesses, as `check_lines` does, unless other processes may be waiting for them.
         let counts = access.touch == Touch::Locked
             || !single_threaded::has_one_thread()
@@ -490,14 +490,4 @@ impl Detector {
 fn start(clocks: &Clocks, thread: u32) {
     let started = clocks.start(thread);
     assert_eq!(started, Ok(()), "the initial thread starts only once");
-}
-
-/// Signals progress to the launcher's watchdog, which would otherwise take a long computation for a stuck spin.
-fn signal_progress() {
-    if spinning::is_spinning() {
-        return;
-    }
-    let counter = &thread::current().replay.slot().detector_runs;
-    // No other thread writes this counter.
-    counter.store(counter.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);
 }

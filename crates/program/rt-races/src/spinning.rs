@@ -5,6 +5,7 @@
 
 use crate::Access;
 use core::cell::Cell;
+use core::sync::atomic::Ordering;
 use relive_rt::state::thread::{self, Local};
 
 /// A thread's state is saved once in this many accesses, and compared with those that follow.
@@ -70,4 +71,14 @@ pub(crate) fn has_progressed() {
     if let Some(window) = WINDOWS.existing(thread::current()) {
         window.is_spinning.set(false);
     }
+}
+
+/// Signals progress to the launcher's watchdog, which would otherwise take a long computation for a stuck spin.
+pub(crate) fn signal_progress() {
+    if is_spinning() {
+        return;
+    }
+    let counter = &thread::current().replay.slot().detector_runs;
+    // No other thread writes this counter.
+    counter.store(counter.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);
 }

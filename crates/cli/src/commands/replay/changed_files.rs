@@ -5,7 +5,7 @@ use super::divergence;
 use crate::{message, output};
 use relive_session::mpi::files::{Change, Changed};
 use relive_session::replay::Replayer;
-use relive_session::replay::divergence::{Remedy, Report};
+use relive_session::replay::divergence::{Remedy, Report, has_parallel_threads};
 use relive_timeline::printable;
 
 /// Prints `report`, with the files that had `changed` when the replay began.
@@ -17,7 +17,8 @@ pub(super) fn report(replayer: &Replayer, report: &Report, changed: &[Changed], 
     let rank = manifest.mpi.as_ref().map_or(0, |rank| rank.rank);
     message::say(format_args!("replay {} diverged: rank {rank}, {}", replayer.folder().display(), report.headline));
     divergence::details(&report.thread_lines, options);
-    message::say("likely cause: the job's files were not as the recording found them:");
+    let race = if has_parallel_threads(replayer.recording()) { "the rank's threads race, or " } else { "" };
+    message::say(format_args!("likely cause: {race}the job's files were not as the recording found them:"));
     let word = |file: &Changed| printable(output::word(file.path.as_os_str()));
     let line = |file: &Changed| {
         let what = match (file.change, file.is_output) {

@@ -160,7 +160,7 @@ fn describe_unobserved(what: u64, which: u64) -> String {
             "what an unknown function of OpenMP's runtime runs and orders".to_owned()
         }
         (word::NATIVE, not_translated::UNKNOWN_LOADS) => {
-            "bytes that atomic instructions change, whose loads count as atomic for want of debug information or source"
+            "bytes that atomic instructions change, whose loads count as atomic because debug information and source do not decide"
                 .to_owned()
         }
         (word::NATIVE, not_translated::CHUNKS) => {

@@ -6,7 +6,7 @@
 use super::loads::{is_move, operand};
 use super::moves::is_in_frame;
 use super::{Class, Classifier, Reason, Shape, shape, takes_order};
-use iced_x86::{FlowControl, Instruction, Mnemonic};
+use iced_x86::{FlowControl, Instruction, Mnemonic, Register};
 use relive_debuginfo::frames::plain;
 use relive_debuginfo::names::{Frame, Language};
 use relive_sources::{Moves, Sides, is_library};
@@ -112,14 +112,20 @@ impl Classifier<'_> {
         let (load, _) = self.decode(address).filter(|(it, _)| shape(it) == Shape::Load && is_move(it))?;
         let bias = address.wrapping_sub(load.ip());
         // Unoptimised code computes the address anew. There the last load of the statement is the one.
-        let mut pending = vec![(load.next_ip(), !is_in_frame(&load))];
+        // Optimised code may put it into another register. There the load is the one whose value gets into `rax`.
+        let target = load.op0_register().full_register();
+        let mut pending = vec![(load.next_ip(), !is_in_frame(&load), target == Register::RAX)];
         for _ in 0..LOOP_STEPS_MAX {
-            let (ip, is_last_load) = pending.pop()?;
+            let (ip, is_last_load, is_expected) = pending.pop()?;
             let Some((next, _)) = self.decode(ip.wrapping_add(bias)) else { continue };
             let is_load = shape(&next) == Shape::Load && !is_in_frame(&next);
             if shape(&next) == Shape::Locked {
                 let exchange = ip.wrapping_add(bias);
-                let is_same = operand(&next) == operand(&load) || is_last_load && self.has_same_line(address, exchange);
+                let is_moved =
+                    is_expected && !is_in_frame(&load) && has_plain_address(&next) && !has_plain_address(&load);
+                let is_same = operand(&next) == operand(&load)
+                    || is_moved
+                    || is_last_load && self.has_same_line(address, exchange);
                 if next.mnemonic() == Mnemonic::Cmpxchg && is_same {
                     // An atomic load of its own has its own order.
                     let is_part =
@@ -127,8 +133,12 @@ impl Classifier<'_> {
                     return (is_part && self.traits(exchange).has(Traits::ON_PLAIN_TYPE)).then_some(exchange);
                 }
             } else if !is_load || operand(&next) != operand(&load) {
+                let is_expected = match next.op0_register().full_register() {
+                    Register::RAX if is_move(&next) => next.op1_register().full_register() == target,
+                    _ => is_expected && next.flow_control() != FlowControl::Call,
+                };
                 for successor in successors(&next) {
-                    pending.insert(0, (successor, is_last_load && !is_load));
+                    pending.insert(0, (successor, is_last_load && !is_load, is_expected));
                 }
             }
         }
@@ -139,6 +149,11 @@ impl Classifier<'_> {
         let [one, other] = [one, other].map(|address| self.symbols.positions(address).swap_remove(0));
         one.line.is_some() && (one.line, one.file) == (other.line, other.file)
     }
+}
+
+/// Whether the address of the instruction's operand is a register and nothing else.
+fn has_plain_address(instruction: &Instruction) -> bool {
+    matches!(operand(instruction), (_, Register::None, 0, _))
 }
 
 fn successors(instruction: &Instruction) -> Vec<u64> {

@@ -43,8 +43,8 @@ pub(crate) const fn verb(kind: AccessKind) -> &'static str {
     match kind {
         AccessKind::Read => "reads",
         AccessKind::Write => "writes",
-        AccessKind::AtomicRead => "reads atomically",
-        AccessKind::AtomicWrite => "writes atomically",
+        AccessKind::AtomicRead => "atomically reads",
+        AccessKind::AtomicWrite => "atomically writes",
         AccessKind::Free => "frees",
         AccessKind::Synchronise => "synchronises on",
         AccessKind::Lock => "locks",

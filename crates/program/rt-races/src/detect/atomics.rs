@@ -7,9 +7,10 @@
 //! In a serial replay no other thread stores during a run. A repeated load therefore has nothing new to acquire and
 //! passes its inline check, provided that the log is drained at the end of each run.
 
-use super::{Detector, Suspects, signal_progress};
+use super::{Detector, Suspects};
 use crate::atomics::{self, Atomics, LAST_LOAD, LastLoad};
 use crate::openmp::Direction;
+use crate::spinning::signal_progress;
 use crate::{Pass, access_tool, single_threaded};
 use core::ops::Range;
 use relive_accesses::Kind;

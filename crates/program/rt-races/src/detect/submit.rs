@@ -4,9 +4,10 @@
 //! in the log. Such reads are sticky (see the history of `relive_happens_before`): their shadow bits stay set, so the
 //! instrumentation skips them. The same holds for writes below the stack pointer, where the thread takes leases.
 
-use super::{Detector, signal_progress};
+use super::Detector;
 use crate::memory::ProcessHost;
 use crate::result_file::read_input;
+use crate::spinning::signal_progress;
 use crate::{AccessLog, Pass, access_tool, is_in_allocator, single_threaded};
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -2,7 +2,6 @@
 //! variables.
 
 use super::IdentifyPass;
-use super::report_limit::RacingPair;
 use crate::{Access, atomics};
 use core::ops::Range;
 use core::sync::atomic::Ordering::Relaxed;
