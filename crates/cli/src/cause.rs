@@ -4,16 +4,15 @@
 mod job;
 
 use crate::exit::{self, ExitWith};
-use crate::open::process;
 use crate::timeline::blocked;
-use crate::{describe, embedded};
+use crate::{detector, embedded};
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
-use relive_analyses::why::{self, Explanation, Progress, Question, WhyError};
-pub(crate) use relive_analyses::why::{Cause, Detail, Finding, json};
 use relive_checkpoints::arguments::arguments_of;
+use relive_dump::describe;
 use relive_processes::launch::supervise::Outcome;
 use relive_session::replay::{Allow, Replayer};
+use relive_store::chosen_process;
 use relive_store::failure::{FailedProcess, crashed_process, describe_process, failed_process};
 use relive_timeline::locks::Report;
 use relive_trace::control::debugger::Moment;
@@ -21,6 +20,8 @@ use relive_trace::layout::fatal::is_crash_signal;
 use relive_trace::layout::stop;
 use relive_trace::manifest::SavedFor;
 use relive_trace::recording::{End, Recording};
+use relive_why::{self as why, Explanation, Progress, Question, WhyError};
+pub(crate) use relive_why::{Cause, Detail, Finding, json};
 use std::path::Path;
 
 /// What to explain, and how.
@@ -60,7 +61,7 @@ fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>
     let replayer = Replayer::open(&canonical, &embedded::runtime()?, request.allow)?;
     let recording = replayer.recording();
     let has_others = recording.process_count() > 1;
-    let chosen = request.process.map(|choice| process::resolve(choice, recording, &canonical)).transpose()?;
+    let chosen = request.process.map(|choice| chosen_process::resolve(choice, recording, &canonical)).transpose()?;
     let number = chosen.or_else(|| Some(failed_process(recording, &canonical)?.number)).unwrap_or(0);
     let missing = || format!("it has no process {number}; `relive ps` lists them");
     let mut process = describe_process(recording, &canonical, number).with_context(missing).with_context(fail)?;
@@ -101,6 +102,11 @@ fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>
         }
         let mut explanation = explained.with_context(fail)?;
         process.arguments = process.arguments.or(explanation.arguments.take());
+        if request.deadline.is_none() && why::may_race(&explanation) {
+            let report =
+                detector::quick_report(&canonical, &detector::Settings::allowing(request.allow, request.quiet));
+            why::mark_races(&mut explanation, report.as_ref());
+        }
         match waits_behind(&explanation, is_worth_a_look, &canonical, request)? {
             Some(report) if is_by_runtime(&explanation) && report.has_deadlock() => Finding::Hang(Box::new(report)),
             report => {

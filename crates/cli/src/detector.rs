@@ -5,7 +5,7 @@
 
 use crate::exit::{self, ExitWith, OWN_FAILURE};
 use crate::progress::ReplayBar;
-use crate::{describe, embedded, message, missing};
+use crate::{embedded, message, missing};
 use anyhow::{Context, Result, bail};
 use indicatif::ProgressBar;
 use relive_analyses::races::saved::SavedRaces;
@@ -13,6 +13,7 @@ use relive_analyses::races::stops::{self, RaceStopError};
 use relive_analyses::races::{self, AnalysisExtras, Pass, RaceAnalysis, scope};
 use relive_binaries::ordered_accesses::{AccessLists, Declared, OrderedAccesses};
 use relive_checkpoints::race_stops::RaceStops;
+use relive_dump::describe;
 use relive_processes::program::final_obstacle;
 use relive_processes::restrictions::AddressSpaceLimit;
 use relive_race_reports::raw::Certainty;
@@ -83,21 +84,29 @@ pub(crate) enum RacesFormat {
 
 /// Names the data race that has most likely caused the divergence `diverged`, if that takes little time.
 pub(crate) fn first_race(replayer: &Replayer, diverged: &DivergenceReport, settings: &Settings<'_>) -> Option<String> {
-    /// The detector slows a program down several times, and a stuck replay waits for a multiple of that.
-    const RECORDING_MS_MAX: u64 = 1000;
-    const CAUSE_SEARCH_TIME: Duration = Duration::from_secs(5);
-    let manifest = &replayer.recording().manifest;
-    if manifest.ended_ms?.saturating_sub(manifest.started_ms) > RECORDING_MS_MAX || diverged.stuck_spin.is_some() {
+    if diverged.stuck_spin.is_some() {
         return None;
     }
-    let searching = Replayer::open(replayer.folder(), &embedded::runtime().ok()?, settings.allow).ok()?;
-    let searching = searching.until(Instant::now() + CAUSE_SEARCH_TIME);
-    let progress = ReplayBar::of(&searching, "looking for a data race ", settings.quiet).ok()?;
-    let options = with_sources(Options::default(), replayer);
-    let analysis = run_passes(searching, &options, AnalysisExtras::default(), &progress.bar, |_| {}).ok()?;
+    let report = quick_report(replayer.folder(), settings)?;
     // A later race, or one that may be an atomic access, can be an effect of the divergence or no race at all.
-    let report = Report::new(&analysis.found, &options);
     report.races.first().filter(|race| race.certainty == Certainty::Certain).map(relive_race_reports::text::headline)
+}
+
+/// The races that the detector finds in the trace in `folder` within a few seconds. A long recording gets no report.
+pub(crate) fn quick_report(folder: &Path, settings: &Settings<'_>) -> Option<Report> {
+    /// The detector slows a program down several times, and a stuck replay waits for a multiple of that.
+    const RECORDING_MS_MAX: u64 = 1000;
+    const SEARCH_TIME: Duration = Duration::from_secs(5);
+    let replayer = Replayer::open(folder, &embedded::runtime().ok()?, settings.allow).ok()?;
+    let manifest = &replayer.recording().manifest;
+    if manifest.ended_ms?.saturating_sub(manifest.started_ms) > RECORDING_MS_MAX {
+        return None;
+    }
+    let replayer = replayer.until(Instant::now() + SEARCH_TIME);
+    let progress = ReplayBar::of(&replayer, "looking for a data race ", settings.quiet).ok()?;
+    let options = with_sources(Options::default(), &replayer);
+    let analysis = run_passes(replayer, &options, AnalysisExtras::default(), &progress.bar, |_| {}).ok()?;
+    Some(Report::new(&analysis.found, &options))
 }
 
 /// The races of the trace in `folder`: those that the last analysis has saved, or else those of a new one. Returns `None`

@@ -6,7 +6,6 @@
 
 mod cause;
 mod commands;
-mod describe;
 mod detector;
 mod embedded;
 mod exit;

@@ -1,7 +1,8 @@
 //! Warnings about processes and requests that are missing from a trace, and about files that are no longer on this
 //! machine. Several commands print the same lines.
 
-use crate::{describe, message, output};
+use crate::{message, output};
+use relive_dump::describe;
 use relive_session::replay::Replayer;
 use relive_trace::manifest::{CutOff, Manifest};
 use std::time::Duration;

@@ -2,8 +2,6 @@
 //!
 //! That may take a while: a packed trace is unpacked, and the self-contained trace of a rank is derived by a replay.
 
-pub(crate) mod process;
-
 use crate::embedded;
 use crate::mpi::replay;
 use crate::progress::{advance, bar};

@@ -31,8 +31,8 @@ const FOLDERS: &[(&str, Group, &str)] = &[
     (
         "crates/launcher/",
         Group::Launcher,
-        "spool libc-table debuginfo sources processes languages race-reports timeline store binaries control-block \
-         library-session session checkpoints analyses search logpoints dump hunt gdb",
+        "spool libc-table go-tables debuginfo sources processes languages race-reports timeline store binaries control-block \
+         library-session session checkpoints analyses why search logpoints dump hunt gdb",
     ),
     ("crates/", Group::Launcher, "cli"),
     ("crates/dev/", Group::Development, "testing-macro testing"),

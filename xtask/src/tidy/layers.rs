@@ -31,12 +31,12 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("crates/shared/sys", &["interpose", "image", "sync", "linux", "abi"]),
     ("crates/launcher/session", &["replay", "record", "mpi"]),
-    ("crates/launcher/analyses", &["search", "why", "core_dump", "logical", "timeline", "races"]),
+    ("crates/launcher/analyses", &["core_dump", "logical", "timeline", "races"]),
     (
         "crates/cli",
         &[
-            "main", "commands", "cause", "timeline", "recorder", "detector", "open", "mpi", "missing", "describe",
-            "embedded", "flags", "logging", "progress", "output", "message", "exit", "help", "version",
+            "main", "commands", "cause", "timeline", "recorder", "detector", "open", "mpi", "missing", "embedded",
+            "flags", "logging", "progress", "output", "message", "exit", "help", "version",
         ],
     ),
 ];

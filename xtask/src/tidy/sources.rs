@@ -38,6 +38,8 @@ const FORBID_UNSAFE: &[&str] = &[
     "crates/launcher/session/src/lib.rs",
     "crates/launcher/checkpoints/src/lib.rs",
     "crates/launcher/analyses/src/lib.rs",
+    "crates/launcher/why/src/lib.rs",
+    "crates/launcher/go-tables/src/lib.rs",
     "crates/launcher/hunt/src/lib.rs",
     "crates/launcher/languages/src/lib.rs",
     "crates/launcher/gdb/src/lib.rs",

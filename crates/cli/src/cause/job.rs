@@ -7,14 +7,12 @@ use crate::timeline::blocked;
 use crate::timeline::ranks::Ranks;
 use anyhow::{Context, Result, bail};
 use indicatif::ProgressBar;
-use relive_analyses::why::{
-    Action, Chain, End, Explanation, Question, Received, Sent, WhyError, follow_sent, outstanding,
-};
 use relive_processes::launch::supervise::Outcome;
 use relive_session::mpi::JobTrace;
 use relive_store::failure::describe_process;
 use relive_timeline::messages::{Buffers, Messages, Origin, Source};
 use relive_trace::recording::Recording;
+use relive_why::{Action, Chain, End, Explanation, Question, Received, Sent, WhyError, follow_sent, outstanding};
 use std::collections::BTreeMap;
 use std::path::Path;
 

@@ -2,13 +2,14 @@
 
 use crate::exit::{self, ExitWith};
 use crate::mpi::replay::JobReplayOptions;
-use crate::open::{self, Needs, process};
+use crate::open::{self, Needs};
 use crate::{embedded, message, output};
 use anyhow::{Context, Result};
 use clap::Args;
 use relive_analyses::core_dump::{self, CoreError};
 use relive_checkpoints::position;
 use relive_session::replay::{Allow, Replayer};
+use relive_store::chosen_process;
 use relive_store::failure::{describe_process, failed_process};
 use relive_trace::control::debugger::Moment;
 use serde_json::json;
@@ -56,7 +57,8 @@ pub(super) fn run(options: &CoreArgs) -> Result<u8> {
     let folder = fs::canonicalize(open::select(open::find_to_replay(options.trace.as_deref())?, *rank, needs)?)?;
     let replayer = Replayer::open(&folder, &embedded::runtime()?, allow)?;
     let recording = replayer.recording();
-    let chosen = options.process.as_deref().map(|choice| process::resolve(choice, recording, &folder)).transpose()?;
+    let chosen =
+        options.process.as_deref().map(|choice| chosen_process::resolve(choice, recording, &folder)).transpose()?;
     let number = chosen.or_else(|| Some(failed_process(recording, &folder)?.number)).unwrap_or(0);
     let fail = || format!("write a core file to {}", path.display());
     let missing = || format!("the trace has no process {number}; `relive ps` lists them");

@@ -2,7 +2,7 @@
 
 use crate::exit::{self, ExitWith};
 use crate::mpi::replay::JobReplayOptions;
-use crate::open::{self, Needs, process};
+use crate::open::{self, Needs};
 use crate::progress::ReplayBar;
 use crate::{embedded, message, missing, output};
 use anyhow::{Context, Result};
@@ -11,6 +11,7 @@ use relive_checkpoints::position;
 use relive_logpoints::{Line, LogError, Query, Row, Summary};
 use relive_session::mpi::JobTrace;
 use relive_session::replay::{Allow, Replayer};
+use relive_store::chosen_process;
 use relive_store::failure::failed_process;
 use relive_store::process_tree::{self, Origin};
 use relive_trace::control::debugger::Moment;
@@ -139,7 +140,8 @@ pub(super) fn run(options: LogArgs) -> Result<u8> {
     let folder = std::fs::canonicalize(open::select(trace, rank, needs)?)?;
     let replayer = Replayer::open(&folder, &embedded::runtime()?, allow)?;
     let recording = replayer.recording();
-    let chosen = options.process.as_deref().map(|choice| process::resolve(choice, recording, &folder)).transpose()?;
+    let chosen =
+        options.process.as_deref().map(|choice| chosen_process::resolve(choice, recording, &folder)).transpose()?;
     let number = chosen.unwrap_or_else(|| default_process(recording, &folder));
     recording
         .process(number)
@@ -148,7 +150,7 @@ pub(super) fn run(options: LogArgs) -> Result<u8> {
     if recording.ends_early() {
         message::say(format_args!(
             "the list ends before the program did: {}",
-            crate::describe::why_it_ends(recording, None)
+            relive_dump::describe::why_it_ends(recording, None)
         ));
     }
     let summary = match print_rows(replayer, number, options)? {

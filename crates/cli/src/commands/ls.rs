@@ -1,9 +1,9 @@
 //! `relive ls`: lists the traces in the trace folder.
 
-use crate::describe::{status, status_of_part};
 use crate::output::{self, Align};
 use anyhow::Result;
 use clap::Args;
+use relive_dump::describe::{status, status_of_part};
 use relive_library_session::LibraryTrace;
 use relive_session::mpi::JobTrace;
 use relive_store::{Entry, Store};

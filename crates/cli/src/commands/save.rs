@@ -1,9 +1,10 @@
 //! `relive save`: makes a trace of what a running `record --keep-last` has.
 
 use crate::recorder::create_named;
-use crate::{describe, embedded, message, missing, output};
+use crate::{embedded, message, missing, output};
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use relive_dump::describe;
 use relive_session::record::flight::create_beside;
 use relive_session::record::folder_bytes;
 use relive_store::Store;

@@ -3,11 +3,11 @@
 mod job;
 mod library;
 
-use crate::describe::status;
 use crate::open::{self, Needs};
 use crate::output::{self, Align};
 use anyhow::Result;
 use clap::Args;
+use relive_dump::describe::status;
 use relive_dump::end;
 use relive_order::kind::Family;
 use relive_store::process_tree;

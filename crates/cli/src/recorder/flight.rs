@@ -1,7 +1,8 @@
 //! The settings of `record --keep-last`, and its messages while the program runs.
 
 use super::args::RecordArgs;
-use crate::{describe, message};
+use crate::message;
+use relive_dump::describe;
 use relive_session::record::flight::{FlightOptions, Incident, MARK_INTERVAL, Notice};
 use relive_trace::control::flight::Obstacle;
 

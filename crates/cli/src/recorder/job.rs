@@ -4,9 +4,10 @@ use super::args::{Level, RecordArgs};
 use super::{create_named, record_into, report_choice};
 use crate::exit::{OWN_FAILURE, with_exit_code};
 use crate::mpi::{fresh_name, own_command, reported_once};
-use crate::{describe, message, output};
+use crate::{message, output};
 use anyhow::{Context, Result, anyhow, bail};
 use relive_control_block::level::has_openmp_teams;
+use relive_dump::describe;
 use relive_processes::program::{Program, checks_leaks};
 use relive_processes::{binary_id, restrictions};
 use relive_session::mpi::{

@@ -3,9 +3,10 @@
 use crate::exit::{ExitWith, OWN_FAILURE};
 use crate::mpi::replay::{JobReplayOptions, Product, derive, needs_library, replay_for, self_contained};
 use crate::progress::ReplayBar;
-use crate::{describe, detector, embedded, mpi, output};
+use crate::{detector, embedded, mpi, output};
 use anyhow::{Result, bail};
 use relive_analyses::timeline::{collect_events, logged_replay};
+use relive_dump::describe;
 use relive_library_session::{LibraryTrace, Replay, Verdict};
 use relive_session::mpi::JobTrace;
 use relive_session::replay::{Allow, Ending, Replayer};

@@ -1,6 +1,7 @@
 //! Reports in the terms of Go, Python, Rust and Java, and `relive core`.
 
 mod exceptions;
+mod extensions;
 
 use relive_testing::needs;
 use relive_testing::runner::{Test, Tier};

@@ -80,6 +80,56 @@ fn with_clang() {
 }
 
 #[test(full)]
+fn with_split_dwarf_and_type_units() {
+    expect_own_output("gcc -g -gsplit-dwarf", &["-O0", "-O2", "-O0 -gdwarf-4"], "values.c");
+    expect_own_output("g++ -g -fdebug-types-section", &["-O0", "-O0 -gdwarf-4", "-O0 -gsplit-dwarf"], "values.cpp");
+}
+
+#[test(full)]
+fn a_missing_dwo_file_is_named() {
+    let (site, _) = recorded("gcc -g -gsplit-dwarf -pthread", "cases.c", "./guest output");
+    let refused = site.run(&format!("rm *.dwo; relive log T --at {}", at("printed"))).expect_code(125);
+    expect_message(&refused, &["-gsplit-dwarf", "cases.dwo is missing"]);
+}
+
+#[test(full)]
+fn why_finds_the_variable_of_each_row() {
+    let site = Site::new();
+    let lines = [
+        "double side[9] = {1, 2, -3}, volume[9], total;",
+        "__attribute__((noipa)) int volumes(double *from, double *to, double *sum, int n) { int count = 0;",
+        "for (int i = 0; i < n; i++) { double part = from[i] * 0.25;",
+        "to[i] = part, *sum += part;",
+        "if (part < 0) count += 1; }",
+        "return count; } int main(void) { return volumes(side, volume, &total, 3) - 1; }",
+    ];
+    site.write("rows.c", &lines.join("\n"));
+    site.run("gcc -g -O2 rows.c && relive record -q -o T ./a.out").expect_code(0);
+    for row in objects(&site, "T --at rows.c:4,part --at rows.c:5,part") {
+        let answer = site.json(&format!("relive why --json T --at {} --value part", position(&row)));
+        let held = answer["chains"][0]["links"][0]["value"].as_str().unwrap().parse::<f64>().ok();
+        assert_eq!(held, row["values"]["part"].as_f64(), "{row}");
+    }
+}
+
+#[test(full)]
+fn printed_sees_copies_in_the_kernel_and_joins_no_files() {
+    let site = Site::new();
+    site.write("in", "first\nan ERROR\n");
+    let copy = "import os; i = os.open('in', 0); os.fstat(i); o = os.open('out', os.O_CREAT | 1); os.read(i, 2); ";
+    let copy = format!("{copy}os.copy_file_range(i, o, 8); os.sendfile(o, i, 10, 99); os.close(o)");
+    let pieces = "open('a', 'w').write('ERR'); open('b', 'w').write('OR\\n')";
+    site.write("copy.py", &format!("{copy}\n{pieces}"));
+    site.run("relive record -q -o T /usr/bin/python3 -S copy.py").expect_code(0);
+    let texts =
+        |site: &Site| objects(site, "T --printed ERROR").iter().map(|it| it["text"].clone()).collect::<Vec<_>>();
+    assert_eq!(texts(&site), ["an ERROR"]);
+    let unknown = site.run("echo ERROR >>in; relive log T --printed ERROR").expect_code(0);
+    assert_eq!(unknown.text(), "");
+    expect_message(&unknown, &["\"in\", which has changed"]);
+}
+
+#[test(full)]
 fn with_cpp() {
     expect_own_output("g++ -g", &["-O0", "-O2"], "values.cpp");
 }

@@ -107,6 +107,12 @@ fn crash() {
 }
 
 #[test(full)]
+fn floating_point_trap() {
+    needs::program("gfortran").require();
+    follow("docs/tasks/floating-point.md", "");
+}
+
+#[test(full)]
 fn wrong_output() {
     follow("docs/tasks/wrong-output.md", "");
 }

@@ -1,6 +1,7 @@
 //! `relive why`. The guests in `guests/why` mark the lines that a chain must have. `timeline/hangs.rs` tests hangs.
 
 mod causes;
+mod statuses;
 
 use relive_testing::site::{Site, expect_message};
 use relive_testing::{REPOSITORY, long, needs};

@@ -5,4 +5,3 @@ pub mod core_dump;
 pub mod logical;
 pub mod races;
 pub mod timeline;
-pub mod why;

@@ -1,6 +1,6 @@
 //! Connects a replay with `relive-languages`: the logical threads at the present moment, and at the end of a hang.
 
-pub(crate) mod exit;
+pub mod exit;
 mod holders;
 
 use relive_checkpoints::EngineError;
@@ -163,7 +163,7 @@ impl<'a> Reader<'a> {
 
     /// Whether a thread's stack or name may differ from the native one.
     pub fn has_own_frames(&self) -> bool {
-        matches!(self.runtime.language(), Language::Go | Language::Python)
+        matches!(self.runtime.language(), Language::Go | Language::Python | Language::JavaScript)
     }
 
     /// The logical thread that runs at the present moment.
@@ -187,7 +187,7 @@ impl<'a> Reader<'a> {
     }
 
     /// All logical threads at the present moment, without the futexes on which they wait.
-    pub(crate) fn present_threads(&self, inspector: &mut Inspector<'_>) -> Result<Vec<LogicalThread>, LogicalError> {
+    pub fn present_threads(&self, inspector: &mut Inspector<'_>) -> Result<Vec<LogicalThread>, LogicalError> {
         self.all(inspector, None, &[])
     }
 
@@ -232,17 +232,23 @@ impl<'a> Reader<'a> {
 /// [`LogicalError`] if the replay fails, or relive cannot read the runtime.
 pub fn at_end(replayer: Replayer, process: &Unfinished) -> Result<Option<Vec<LogicalThread>>, LogicalError> {
     let replayer = for_process(replayer, process.number)?;
+    let mut threads = own_threads_at_end(&replayer, process)?;
+    holders::add_inherited(replayer, process.number, threads.as_deref_mut().unwrap_or_default())?;
+    Ok(threads)
+}
+
+fn own_threads_at_end(replayer: &Replayer, process: &Unfinished) -> Result<Option<Vec<LogicalThread>>, LogicalError> {
     let blocked = BlockedSignals::new().map_err(EngineError::from)?;
     let started = Instant::now();
     let mut ignore = |_| {};
-    let mut inspector = Inspector::start(&replayer, &blocked, process.number, &mut ignore)?;
+    let mut inspector = Inspector::start(replayer, &blocked, process.number, &mut ignore)?;
     let mut end = inspector.go_to_end()?;
     // The replay may have passed the signal with which another process has killed this one.
     if inspector.memory().is_err() {
         inspector.go_to(end)?;
     }
     let replayed = started.elapsed();
-    let Some(reader) = Reader::find(&replayer, &mut inspector)? else { return Ok(None) };
+    let Some(reader) = Reader::find(replayer, &mut inspector)? else { return Ok(None) };
     let last = inspector.halt()?.threads;
     let very_end = end;
     if process.has_ended {

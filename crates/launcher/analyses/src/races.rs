@@ -99,7 +99,7 @@ fn reached_end(ending: &Ending) -> bool {
 }
 
 /// The default options of a report, with the sources of the trace.
-pub(crate) fn options_for(replayer: &Replayer) -> Options {
+pub fn options_for(replayer: &Replayer) -> Options {
     Options { sources: source_facts::open(replayer.folder(), replayer.recording()), ..Options::default() }
 }
 

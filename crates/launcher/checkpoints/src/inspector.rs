@@ -339,6 +339,22 @@ impl<'a> Inspector<'a> {
         Ok(memory.view_at(view).and_then(|view| crate::core_file::vectors::register(memory, view.vectors, register)))
     }
 
+    /// The control and status register of SSE and AVX, of the running thread.
+    pub fn mxcsr(&mut self) -> Result<Option<u32>, EngineError> {
+        let vectors = self.running_thread()?.vectors;
+        Ok(crate::core_file::vectors::mxcsr(self.memory()?, vectors))
+    }
+
+    /// The number of events that `thread` has completed.
+    pub fn events(&self, thread: u32) -> Result<u64, EngineError> {
+        Ok(self.timeline.shared()?.turns()[thread as usize].events.load(Relaxed))
+    }
+
+    /// Whether the process has had several threads.
+    pub fn has_threads(&self) -> bool {
+        self.timeline.replayer.recording().process(self.timeline.image).is_some_and(|it| it.threads.len() > 1)
+    }
+
     /// The store buffers that the process has used last.
     pub fn store_buffers(&mut self) -> Result<Vec<relive_trace::control::debugger::store_buffer::Buffer>, EngineError> {
         let address = self.timeline.shared()?.control().gdb.store_buffers.load(Relaxed);

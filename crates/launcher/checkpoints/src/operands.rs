@@ -218,6 +218,17 @@ impl Step {
         slot.register.is_gpr64() && matches!(self.source(slot), Source::One(input) if is_same(input))
     }
 
+    /// Whether the instruction adds or subtracts. With a single input it counts.
+    pub fn adds(&self) -> bool {
+        matches!(self.instruction.mnemonic(), M::Add | M::Sub | M::Inc | M::Dec | M::Lea)
+    }
+
+    /// The operand to which the instruction adds only a carry and a constant, as code without branches counts.
+    pub fn carried(&self) -> Option<Slot> {
+        let has_constant = self.instruction.try_immediate(1).is_ok();
+        self.operand(0).filter(|_| has_constant && matches!(self.instruction.mnemonic(), M::Adc | M::Sbb))
+    }
+
     /// Whether this is `or` with -1 or `and` with 0, which compilers use in rare code because a move is longer.
     fn sets_all_bits_alike(&self) -> bool {
         let wanted = if self.instruction.mnemonic() == M::Or { u64::MAX } else { 0 };

@@ -86,7 +86,21 @@ pub fn short(name: &str) -> String {
 
 /// The function, or the module and offset of a frame without one.
 pub fn function(frame: &Frame) -> String {
-    frame.function.as_deref().map_or_else(|| module_offset(frame), short)
+    name_in_source(frame).map_or_else(|| module_offset(frame), |name| short(&name))
+}
+
+/// The function of `frame`, without what gfortran adds to a name: `__module_MOD_` before it, or else `_` after it.
+pub fn name_in_source(frame: &Frame) -> Option<String> {
+    let symbol = frame.function.as_deref()?;
+    if let Some((_, name)) = symbol.strip_prefix("__").and_then(|rest| rest.split_once("_MOD_")) {
+        return Some(name.to_owned());
+    }
+    let extension = frame.file.as_deref().and_then(|file| file.rsplit_once('.')).map(|it| it.1.to_lowercase());
+    let is_fortran = matches!(extension.as_deref(), Some("f" | "for" | "f77" | "f90" | "f95" | "f03" | "f08"));
+    // The compiler's clones and OpenMP regions have a suffix such as `._omp_fn.0`.
+    let (name, suffix) = symbol.split_at(symbol.find('.').unwrap_or(symbol.len()));
+    let bare = name.strip_suffix('_').filter(|_| is_fortran && name != "MAIN__").unwrap_or(name);
+    Some(format!("{bare}{suffix}"))
 }
 
 /// `module+0x1234`, or the bare address.

@@ -6,8 +6,9 @@
 
 pub mod code;
 pub mod frames;
-pub mod go;
 pub mod locate;
 pub mod names;
 pub mod runtime_file;
 pub mod stacks;
+
+pub use relive_go_tables as go;

@@ -308,8 +308,8 @@ impl Symbols {
         let holders = self.modules.iter().filter(|module| module.raw.tls_offset >= below);
         let module = holders.min_by_key(|module| module.raw.tls_offset)?;
         let start = pointer.checked_sub(module.raw.tls_offset)?;
-        let bytes = elf::tls_bytes(current_path(&module.raw.file, &self.relocated))?;
-        let offset = address.checked_sub(start).filter(|&offset| offset < bytes)?;
+        let segment = elf::tls_segment(current_path(&module.raw.file, &self.relocated))?;
+        let offset = address.checked_sub(start).filter(|&offset| offset < segment.end - segment.start)?;
         let found = Global { module: module.raw.path().to_owned(), offset, ..Global::default() };
         module.was_used.set(true);
         let image = self.image(module)?;
@@ -350,8 +350,10 @@ impl Symbols {
         let entries = debug.entries();
         let (supplementary, place) = code.typing.types.entry_offset(reached.of)?;
         let of = entries.at_section_offset(supplementary, place)?;
-        let (path, base) = variables::part(&entries, of, reached.at + within);
+        let is_fortran = of.is_of_fortran();
+        let (mut path, base) = variables::part(&entries, of, reached.at + within);
         // The array index is not known statically.
+        path.truncate(path.find('(').filter(|_| is_fortran).unwrap_or(path.len()));
         let member = code.typing.types.name(reached.of).map(|of| of.to_owned() + &path.replace("[0]", "[]"));
         Some(Typed {
             is_atomic: reached.is_atomic,

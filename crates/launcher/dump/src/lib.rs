@@ -3,6 +3,7 @@
 //! Each record is one line and is written as soon as it is decoded, because the text of a large trace would not fit in
 //! memory.
 
+pub mod describe;
 mod kind;
 pub mod library;
 mod schedule;

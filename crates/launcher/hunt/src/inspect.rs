@@ -5,7 +5,6 @@ use super::shrink::Pair;
 use super::visit;
 use relive_analyses::logical::LogicalError;
 use relive_analyses::timeline::{collect_events, decisive_switch, logged_replay};
-use relive_analyses::why::Scene;
 use relive_debuginfo::frames::is_system;
 use relive_languages::Language;
 use relive_processes::launch::Runtime;
@@ -16,6 +15,7 @@ use relive_timeline::source::Mark;
 use relive_timeline::{BuildError, printable};
 use relive_trace::control::scheduler::{INSPECTED_RANGES, INSPECTED_SWITCHES};
 use relive_trace::script::ThreadRun;
+use relive_why::Scene;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -151,6 +151,13 @@ impl Traces<'_> {
         Ok(visit::preemption(self.open(run)?, ends[run]))
     }
 
+    /// Whether the decisive switch lies in native code with lines that the interpreter has called.
+    fn is_in_extension(&self) -> Result<bool, InspectError> {
+        Ok(self.scene()?.is_some_and(|Scene { site, .. }| {
+            site.place.module.is_some() && site.place.line.is_some() && !is_system(&site.place)
+        }))
+    }
+
     fn place_in_goroutines(&self, comparison: &mut Comparison) -> Result<(), InspectError> {
         for (run, rows) in [&mut comparison.failing, &mut comparison.passing].into_iter().enumerate() {
             unless_unknown(visit::name_threads(self.open(run)?, self.inspections[run].process, rows))?;
@@ -182,9 +189,13 @@ impl Traces<'_> {
         let is_java = language == Some(Language::Java);
         // Java has many native libraries of its own.
         if native.keep_placed() && (!is_java || native.failing.iter().any(|row| row.place.source.is_some())) {
+            // Java's frames would take seconds for each row.
+            for (run, rows) in [&mut native.failing, &mut native.passing].into_iter().enumerate().filter(|_| !is_java) {
+                unless_unknown(visit::name_threads(self.open(run)?, self.inspections[run].process, rows))?;
+            }
             return Ok(native);
         }
-        if (is_java || language == Some(Language::Python))
+        if language.is_some_and(Language::is_interpreted)
             && let Some(Scene { site, .. }) = self.scene()?
             && site.place.line.is_some()
             && (is_java || !is_system(&site.place))
@@ -229,8 +240,8 @@ pub fn compare(
     let traces = Traces { pair, folders: traces, runtime, deadline, inspections, decisive };
     let failing = traces.steps(0, &[])?;
     let language = failing.language();
-    let by_lines = if language == Some(Language::Python) { traces.by_lines()? } else { None };
-    let (mut comparison, mark) = match by_lines {
+    let is_in_python = language == Some(Language::Python) && !traces.is_in_extension()?;
+    let (mut comparison, mark) = match if is_in_python { traces.by_lines()? } else { None } {
         Some(comparison) => {
             let mark = comparison.mark(&failing, decisive);
             (comparison, mark)

@@ -1,12 +1,12 @@
 //! The report of `relive hunt --why` for a failure that a stall, a variation or an input decides.
 
 use super::{ByChanges, ByInput, Decider, Made, Source};
-use relive_analyses::why::{Scene, Site};
 use relive_debuginfo::frames;
 use relive_store::process_tree;
 use relive_timeline::printable;
 use relive_trace::recording::Recording;
 use relive_trace::stalls::{Action, Kind, Location, Visit};
+use relive_why::{Scene, Site};
 use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::path::Path;

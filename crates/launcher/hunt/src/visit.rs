@@ -2,7 +2,6 @@
 //! and the paths of system calls.
 
 use relive_analyses::logical::{self, LogicalError, Reader};
-use relive_analyses::why::{Scene, scene_at};
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::{Inspector, Step};
 use relive_processes::launch::signals::BlockedSignals;
@@ -12,6 +11,7 @@ use relive_timeline::{printable, shown_frames};
 use relive_trace::control::debugger::Moment;
 use relive_trace::script::ThreadRun;
 use relive_trace::stalls::Location;
+use relive_why::{Scene, scene_at};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

@@ -3,6 +3,7 @@
 mod node;
 mod printed;
 
+pub(crate) use node::path_of as node_path;
 pub use node::uncaught_in_node;
 pub use printed::last_printed;
 use relive_debuginfo::frames::{is_dependency, is_system};

@@ -9,6 +9,7 @@
 pub mod exceptions;
 mod go;
 mod java;
+mod javascript;
 mod ownership;
 mod process;
 mod python;
@@ -33,6 +34,8 @@ pub enum Language {
     Java,
     /// `CPython`, since 3.11.
     Python,
+    /// JavaScript on Node.js.
+    JavaScript,
     /// Rust's standard library, and tokio.
     Rust,
 }
@@ -49,10 +52,17 @@ pub enum Unreadable {
 }
 
 impl Language {
+    /// Whether a virtual machine runs its programs, so that their lines and variables are not those of the machine code.
+    pub fn is_interpreted(self) -> bool {
+        matches!(self, Self::Java | Self::Python | Self::JavaScript)
+    }
+
     /// The module with a language's runtime. Of several, the one that calls the others counts.
     pub fn of_modules(modules: &[RawModule]) -> Option<(Self, &RawModule)> {
         let own = modules.iter().filter(|it| !relive_debuginfo::runtime_file::is_runtime(it.file.as_ref()));
-        own.filter_map(|module| Some((Self::of(module)?, module))).min_by_key(|(language, _)| *language)
+        // V8 maps a part of its code a second time.
+        let all = own.filter_map(|module| Some((Self::of(module)?, module)));
+        all.min_by_key(|(language, module)| (*language, module.is_located_part))
     }
 
     fn of(module: &RawModule) -> Option<Self> {
@@ -64,6 +74,8 @@ impl Language {
             Some(Self::Go)
         } else if python::is_interpreter(file) {
             Some(Self::Python)
+        } else if javascript::is_node(file) {
+            Some(Self::JavaScript)
         } else {
             relive_debuginfo::code::has_rust(file).then_some(Self::Rust)
         }
@@ -79,6 +91,7 @@ enum Reader {
     Go(Box<go::Runtime>),
     Java(java::Runtime),
     Python(Box<python::Runtime>),
+    JavaScript(javascript::Runtime),
     Rust,
 }
 
@@ -93,6 +106,7 @@ impl Runtime {
             Language::Go => Reader::Go(Box::new(go::Runtime::find(process, module)?)),
             Language::Java => Reader::Java(java::Runtime::of(module)),
             Language::Python => Reader::Python(Box::new(python::Runtime::find(process, module)?)),
+            Language::JavaScript => Reader::JavaScript(javascript::Runtime::find(process, module)?),
             Language::Rust => Reader::Rust,
         })))
     }
@@ -103,6 +117,7 @@ impl Runtime {
             Reader::Go(_) => Language::Go,
             Reader::Java(_) => Language::Java,
             Reader::Python(_) => Language::Python,
+            Reader::JavaScript(_) => Language::JavaScript,
             Reader::Rust => Language::Rust,
         }
     }
@@ -112,7 +127,7 @@ impl Runtime {
         let names: &[&str] = match self.0 {
             Reader::Python(_) => &["Py_FinalizeEx", "Py_Exit"],
             Reader::Rust => &["std::panicking::panic_with_hook", "std::panicking::rust_panic_with_hook"],
-            Reader::Go(_) | Reader::Java(_) => &[],
+            Reader::Go(_) | Reader::Java(_) | Reader::JavaScript(_) => &[],
         };
         let Some((_, module)) = process.image.runtime_module() else { return Vec::new() };
         names.iter().flat_map(|name| process.image.symbols.instances(module.start, name)).collect()
@@ -133,7 +148,8 @@ impl Runtime {
             Reader::Go(go) => go.threads(process),
             Reader::Java(java) => java.threads(process)?,
             Reader::Python(python) => python.threads(process),
-            Reader::Rust => rust::threads(process),
+            // An addon may be written in Rust.
+            Reader::JavaScript(_) | Reader::Rust => rust::threads(process),
         })
     }
 
@@ -142,6 +158,7 @@ impl Runtime {
         let found = match &self.0 {
             Reader::Go(go) => go.running_on(process, thread),
             Reader::Python(python) => Some(python.running_on(process, thread)),
+            Reader::JavaScript(node) => Some(node.running_on(process, thread)),
             Reader::Java(_) | Reader::Rust => None,
         };
         found.unwrap_or_else(|| process.native(thread))

@@ -215,6 +215,13 @@ impl Process<'_> {
         self.image.unwinder.stack(&StackSnapshot { registers, words })
     }
 
+    /// The values of `rbp` in the frames that can be unwound, the innermost first.
+    pub(crate) fn frame_pointers(&self, registers: [u64; 8]) -> Vec<u64> {
+        let snapshot = StackSnapshot { registers, words: self.words(registers[1], STACK_BYTES / 8) };
+        let callers = self.image.unwinder.callers(&snapshot).into_iter().filter_map(|it| Some(it.registers[1]?.0));
+        [registers[2]].into_iter().chain(callers).filter(|&it| it >= registers[1]).collect()
+    }
+
     pub(crate) fn stack(&self, registers: [u64; 8], top: u64) -> Vec<Frame> {
         self.image.frames(&self.unwind(registers, top)).into_iter().map(|(_, frame)| frame).collect()
     }

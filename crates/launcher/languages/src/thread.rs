@@ -156,6 +156,8 @@ pub enum Claim {
     Took,
     /// It waits to write-lock it, and will get it first.
     IsAhead,
+    /// It is a thread of the parent process, and held the lock at the fork.
+    HeldAtFork,
 }
 
 impl Holder {

@@ -36,6 +36,8 @@ pub enum LogError {
     SeveralFiles { file: String, paths: Vec<String> },
     #[error("line {line} of {file:?} has no code{near}")]
     NoCode { file: String, line: u64, near: Near },
+    #[error("{file:?} was built with -gsplit-dwarf, and {} is missing or belongs to another build", split.display())]
+    NoSplit { file: String, split: std::path::PathBuf },
     #[error("the process has no function {name:?}{near}")]
     NoFunction { name: String, near: Near },
     #[error("the C library chooses the code of {0:?} at run time, and shares it with other functions; log its callers")]

@@ -81,6 +81,9 @@ fn check_values(symbols: &Symbols, line: &Line, file: &SourceFile) -> Result<(),
 }
 
 fn no_code(line: &Line, file: &SourceFile) -> LogError {
+    if let Some(split) = file.missing_split.clone() {
+        return LogError::NoSplit { file: line.file.clone(), split };
+    }
     let around = file.lines.range(..line.number).next_back().into_iter().chain(file.lines.range(line.number..).next());
     let near = Near(around.map(|number| format!("line {number}")).collect());
     LogError::NoCode { file: line.file.clone(), line: line.number, near }

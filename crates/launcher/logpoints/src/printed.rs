@@ -1,5 +1,6 @@
 //! `--printed`: finds the lines of output that have a text, and the calls that printed them.
 
+mod copies;
 mod matcher;
 mod origin;
 
@@ -57,7 +58,7 @@ pub(crate) fn add_rows(
     // Which rows the other filters keep shows only after the searches.
     let last = if query.thread.is_none() && query.to.is_none() { query.last } else { None };
     let traps = traps();
-    let mut matcher = Matcher::new(&query.printed);
+    let mut matcher = Matcher::new(&query.printed, &program.replayer.recording().manifest);
     let mut matches = VecDeque::new();
     go_to_position(inspector, query.from.unwrap_or(Moment::START))?;
     while let Some(stop) = inspector.next_stop(&traps, Moment::NEVER)? {
@@ -68,6 +69,7 @@ pub(crate) fn add_rows(
         // A print before `--to` may be flushed after it.
         let found = matcher.at_system_call(inspector, stop.at)?.into_iter();
         matches.extend(found.filter(|found| query.to.is_none_or(|to| found.previous_write <= to)));
+        matcher.notes.drain(..).for_each(|note| list.note(note));
         matches.drain(..matches.len().saturating_sub(last.unwrap_or(usize::MAX)));
         if matches.len() > FOLLOWED_MAX {
             list.note(format!(

@@ -47,14 +47,6 @@ pub(crate) fn snapshot(memory: &Memory, thread: &Thread, words: usize) -> StackS
     StackSnapshot { registers, words: memory.words_up_to(thread.context[RSP], words) }
 }
 
-/// Shortens gfortran's `__module_MOD_name` to the name in the source.
-fn without_fortran_module(frame: &mut Frame) {
-    if let Some((_, name)) = frame.function.as_deref().and_then(|symbol| symbol.strip_prefix("__")?.split_once("_MOD_"))
-    {
-        frame.function = Some(name.to_owned());
-    }
-}
-
 /// Whether `frame` is a line of the user or of a dependency.
 pub(crate) fn is_source(frame: &Frame) -> bool {
     frame.line.is_some() && !frames::is_system(frame)
@@ -203,7 +195,7 @@ impl<'a> Program<'a> {
         let mut stack = if self.query.stack { self.stack(inspector, thread)? } else { Vec::new() };
         // The interpreter's own functions would bury those of Python.
         stack.retain(|frame| !(self.is_python() && frame.is_standard && frame.module.is_some()));
-        stack.iter_mut().chain([&mut place]).for_each(without_fortran_module);
+        stack.iter_mut().chain([&mut place]).for_each(|frame| frame.function = frames::name_in_source(frame));
         Ok(Row { at, thread: name, logical_thread, place, stack, event })
     }
 }

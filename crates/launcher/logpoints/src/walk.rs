@@ -44,7 +44,7 @@ impl<'w, 'p, 'l> Walk<'w, 'p, 'l> {
         lists_flushes: bool,
     ) -> Self {
         let traps = Traps { signals: u64::MAX, ..if lists_flushes { printed::traps() } else { Traps::NONE } };
-        let matcher = Matcher::new(&program.query.printed);
+        let matcher = Matcher::new(&program.query.printed, &program.replayer.recording().manifest);
         Self { program, list, traps, points: Points::default(), open: Open::default(), watched, matcher }
     }
 
@@ -93,6 +93,7 @@ impl<'w, 'p, 'l> Walk<'w, 'p, 'l> {
             for found in self.matcher.at_system_call(inspector, stop.at)? {
                 self.list.push(printed::flush_row(self.program, inspector, &found)?)?;
             }
+            self.matcher.notes.drain(..).for_each(|note| self.list.note(note));
             return Ok(());
         }
         let thread = inspector.running_thread()?;

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod checksums;
+pub mod chosen_process;
 pub mod compression;
 pub mod cutting;
 pub mod data_file;

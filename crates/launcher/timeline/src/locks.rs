@@ -138,7 +138,7 @@ struct Contention {
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn serialize_claim<S: Serializer>(claim: &Claim, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(match claim {
-        Claim::Owns => "holds",
+        Claim::Owns | Claim::HeldAtFork => "holds",
         Claim::Took => "took",
         Claim::IsAhead => "is_ahead",
     })

@@ -255,23 +255,20 @@ pub struct Errno(pub u16);
 
 impl Display for Errno {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let name = match self.0 {
-            1 => "EPERM",
-            4 => "EINTR",
-            7 => "E2BIG",
-            14 => "EFAULT",
-            19 => "ENODEV",
-            22 => "EINVAL",
-            25 => "ENOTTY",
-            34 => "ERANGE",
-            38 => "ENOSYS",
-            53 => "EBADR",
-            75 => "EOVERFLOW",
-            92 => "ENOPROTOOPT",
-            95 => "EOPNOTSUPP",
-            other => return write!(f, "error {other}"),
-        };
-        f.write_str(name)
+        /// By number from 1 on. Linux has left two numbers out.
+        const NAMES: &str = "PERM NOENT SRCH INTR IO NXIO 2BIG NOEXEC BADF CHILD AGAIN NOMEM ACCES FAULT NOTBLK BUSY EXIST \
+            XDEV NODEV NOTDIR ISDIR INVAL NFILE MFILE NOTTY TXTBSY FBIG NOSPC SPIPE ROFS MLINK PIPE DOM RANGE DEADLK \
+            NAMETOOLONG NOLCK NOSYS NOTEMPTY LOOP - NOMSG IDRM CHRNG L2NSYNC L3HLT L3RST LNRNG UNATCH NOCSI L2HLT BADE \
+            BADR XFULL NOANO BADRQC BADSLT - BFONT NOSTR NODATA TIME NOSR NONET NOPKG REMOTE NOLINK ADV SRMNT COMM PROTO \
+            MULTIHOP DOTDOT BADMSG OVERFLOW NOTUNIQ BADFD REMCHG LIBACC LIBBAD LIBSCN LIBMAX LIBEXEC ILSEQ RESTART STRPIPE \
+            USERS NOTSOCK DESTADDRREQ MSGSIZE PROTOTYPE NOPROTOOPT PROTONOSUPPORT SOCKTNOSUPPORT OPNOTSUPP PFNOSUPPORT \
+            AFNOSUPPORT ADDRINUSE ADDRNOTAVAIL NETDOWN NETUNREACH NETRESET CONNABORTED CONNRESET NOBUFS ISCONN NOTCONN \
+            SHUTDOWN TOOMANYREFS TIMEDOUT CONNREFUSED HOSTDOWN HOSTUNREACH ALREADY INPROGRESS STALE UCLEAN NOTNAM NAVAIL \
+            ISNAM REMOTEIO DQUOT NOMEDIUM MEDIUMTYPE CANCELED";
+        match self.0.checked_sub(1).and_then(|index| NAMES.split(' ').nth(index.into())) {
+            None | Some("-") => write!(f, "error {}", self.0),
+            Some(name) => write!(f, "E{name}"),
+        }
     }
 }
 

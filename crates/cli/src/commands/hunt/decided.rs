@@ -4,11 +4,11 @@ use super::limit::Limit;
 use super::report::PASSING;
 use crate::{cause, embedded, message};
 use anyhow::Result;
-use relive_analyses::why::{Scene, scene_at};
 use relive_hunt::report::{Report, describe, describe_all};
 use relive_hunt::{Decider, Made};
 use relive_session::replay::{Allow, Replayer};
 use relive_trace::stalls::Location;
+use relive_why::{Scene, scene_at};
 use serde_json::Value;
 use std::path::Path;
 

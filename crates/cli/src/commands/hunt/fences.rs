@@ -3,11 +3,11 @@
 use crate::cause::json::link;
 use crate::{embedded, message};
 use anyhow::Result;
-use relive_analyses::why::{Link, Reordering, reordering};
 use relive_debuginfo::frames;
 use relive_hunt::Pair;
 use relive_session::replay::{Allow, Replayer};
 use relive_timeline::printable;
+use relive_why::{Link, Reordering, reordering};
 use serde_json::{Value, json};
 use std::path::Path;
 

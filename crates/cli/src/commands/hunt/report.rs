@@ -4,12 +4,12 @@ use super::HuntArgs;
 use super::explanation::{self, Attempt};
 use super::limit::Limit;
 use super::{again, decided, matches, with_spinner};
-use crate::describe::why_it_ends;
 use crate::detector::{self, RacesFormat};
 use crate::timeline::blocked;
 use crate::{embedded, message, output};
 use anyhow::{Context, Result};
 use relive_checkpoints::arguments::arguments_of;
+use relive_dump::describe::why_it_ends;
 use relive_hunt::again::Explained;
 use relive_hunt::{Doubt, Failure, Found, HuntOptions, Shrunk, Summary};
 use relive_processes::launch::supervise::Outcome;
@@ -111,7 +111,7 @@ fn name_process(folder: &Path, locks: Option<&Report>, limit: Limit) -> Option<(
 /// Names the rank that failed first, if `folder` holds a job that has one.
 fn name_rank(folder: &Path) -> Option<u32> {
     let trace = JobTrace::open(folder).ok()?;
-    message::say(crate::describe::first_failure(&trace)?);
+    message::say(relive_dump::describe::first_failure(&trace)?);
     trace.failed_first().map(|(rank, _)| rank)
 }
 

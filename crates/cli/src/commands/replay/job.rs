@@ -2,7 +2,6 @@
 
 use super::args::ReplayArgs;
 use super::{changed_files, job_debugging, program, rank};
-use crate::describe::first_failure;
 use crate::exit::{self, OWN_FAILURE};
 use crate::mpi::from_inputs::FromInputs;
 use crate::mpi::replay::{
@@ -12,6 +11,7 @@ use crate::mpi::{job_may_have_hung, reported_once};
 use crate::timeline::blocked;
 use crate::{embedded, message, output};
 use anyhow::{Context, Result, bail};
+use relive_dump::describe::first_failure;
 use relive_processes::launch::supervise::Outcome;
 use relive_session::mpi::files::UsedFiles;
 use relive_session::mpi::{Board, JobTrace, Member, Output, Spool, derived_folder};

@@ -3,16 +3,16 @@
 use super::args::ReplayArgs;
 use super::debugging::{at_race, debug, serve};
 use super::divergence;
-use crate::describe::why_it_ends;
 use crate::exit::{self, OWN_FAILURE};
-use crate::open::process;
 use crate::timeline::blocked;
 use crate::{embedded, message, missing};
 use anyhow::{Result, bail};
+use relive_dump::describe::why_it_ends;
 use relive_processes::launch::signals;
 use relive_processes::launch::supervise::Outcome;
 use relive_session::replay::divergence::Report;
 use relive_session::replay::{Ending, NonFatalDivergences, Replayed, Replayer};
+use relive_store::chosen_process;
 use relive_store::process_tree;
 use relive_trace::layout::fatal::is_crash_signal;
 use relive_trace::manifest::{self, State};
@@ -56,7 +56,7 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
         report_differences(&replayer, options);
     }
     let is_debugged = options.gdb || options.serve.is_some();
-    let chosen = options.process.as_ref().map(|choice| process::resolve(choice, replayer.recording(), folder));
+    let chosen = options.process.as_ref().map(|choice| chosen_process::resolve(choice, replayer.recording(), folder));
     let replayer = match chosen.transpose()? {
         // Only a process that runs on its own can skip to its last snapshot.
         None if is_debugged && !replayer.recording().snapshots().is_empty() => replayer.debugging(0)?,

@@ -1,8 +1,8 @@
 //! `relive stats` of an MPI job: one line for each rank.
 
-use crate::describe::{first_failure, status};
 use crate::output::{self, Align};
 use anyhow::Result;
+use relive_dump::describe::{first_failure, status};
 use relive_session::mpi::{Calls, JobTrace};
 use relive_trace::manifest::Text;
 use relive_trace::recording::Recording;

@@ -1,8 +1,8 @@
 //! `relive stats` of a trace of the library level.
 
-use crate::describe::status_of_part;
 use crate::output::{self, Align};
 use anyhow::Result;
+use relive_dump::describe::status_of_part;
 use relive_dump::library::command_of;
 use relive_library_session::{LibraryTrace, Tape};
 use relive_tape::header::Kind;

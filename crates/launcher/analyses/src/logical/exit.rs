@@ -16,16 +16,20 @@ use std::sync::Arc;
 
 /// Why a process has exited, in the terms of its language.
 #[derive(Debug, Default)]
-pub(crate) struct Exit {
-    pub(crate) exception: Option<Exception>,
+pub struct Exit {
+    /// The exception that has ended the process.
+    pub exception: Option<Exception>,
     /// When the program asked for the exit, if its frames are gone by the end.
-    pub(crate) call: Option<Moment>,
+    pub call: Option<Moment>,
     /// Says what was left out.
-    pub(crate) note: Option<String>,
+    pub note: Option<String>,
 }
 
 /// Makes the replay keep the output, if `outcome` is an exit with an error. Otherwise [`explain`] finds nothing.
-pub(crate) fn prepare(replayer: &mut Replayer, outcome: Option<Outcome>) -> Result<(), EngineError> {
+///
+/// # Errors
+/// If no file for the output can be made.
+pub fn prepare(replayer: &mut Replayer, outcome: Option<Outcome>) -> Result<(), EngineError> {
     if matches!(outcome, Some(Outcome::Exited(1..))) {
         replayer.instrument_mut().output = Some(Arc::new(tempfile::tempfile()?));
     }
@@ -42,7 +46,10 @@ fn end_of(file: &File) -> std::io::Result<String> {
 }
 
 /// `inspector` is at the end of the process, and is left at any moment.
-pub(crate) fn explain(
+///
+/// # Errors
+/// If the replay fails.
+pub fn explain(
     replayer: &Replayer,
     inspector: &mut Inspector<'_>,
     reader: Option<&Reader<'_>>,

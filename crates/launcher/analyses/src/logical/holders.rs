@@ -1,12 +1,16 @@
 //! Finds the holders of locks that keep none, by going back over the writes to them.
 
-use super::Reader;
+use super::{HOLDERS_MARGIN, LogicalError, Reader};
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::{Inspector, Sought};
 use relive_languages::{Claim, Holder, Lock, LockState, LockWord, LogicalThread, Wait};
+use relive_processes::launch::signals::BlockedSignals;
+use relive_session::replay::Replayer;
+use relive_store::process_tree::{Origin, members};
 use relive_trace::control::debugger::Moment;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Instant;
 
 /// Goes to the moment before the last write to `bytes` that precedes `limit`, and returns it.
 fn go_before_write(
@@ -134,4 +138,50 @@ impl Reader<'_> {
         relive_languages::settle_claims(threads);
         Ok(())
     }
+}
+
+/// The word of the lock for which `thread` waits, if no thread of its process has taken that.
+fn unheld_word(thread: &LogicalThread) -> Option<LockWord> {
+    match &thread.wait {
+        Wait::Lock(Lock { state: Some(LockState::Owned(word) | LockState::Unowned(word)), holders, .. }) => {
+            holders.is_empty().then_some(*word)
+        }
+        _ => None,
+    }
+}
+
+/// Looks in the parent of the process `child` for the holders of the locks that were held at the fork.
+pub(super) fn add_inherited(replayer: Replayer, child: u32, threads: &mut [LogicalThread]) -> Result<(), LogicalError> {
+    if threads.iter().all(|thread| unheld_word(thread).is_none()) {
+        return Ok(());
+    }
+    let origin =
+        members(replayer.recording(), replayer.folder()).iter().find(|it| it.index == child).map(|it| it.origin);
+    let Some(Origin::Fork(parent)) = origin else { return Ok(()) };
+    let replayer = replayer.debugging(parent).map_err(EngineError::from)?;
+    let blocked = BlockedSignals::new().map_err(EngineError::from)?;
+    let started = Instant::now();
+    let mut ignore = |_| {};
+    let inspector = &mut Inspector::start(&replayer, &blocked, parent, &mut ignore)?;
+    let Some(fork) = inspector.go_to_fork(child)? else { return Ok(()) };
+    inspector.go_to(fork.at)?;
+    let Some(reader) = Reader::find(&replayer, inspector)? else { return Ok(()) };
+    let forking = reader.running(inspector)?.stack;
+    inspector.deadline = Some(Instant::now() + started.elapsed() + HOLDERS_MARGIN);
+    for thread in threads {
+        let Some(word) = unheld_word(thread) else { continue };
+        let mut search = || {
+            inspector.go_to(fork.at)?;
+            if is_held(inspector, word)? { reader.last_locker(inspector, word, fork.at) } else { Ok(Vec::new()) }
+        };
+        let holders = match search() {
+            Err(EngineError::Interrupted) => break,
+            holders => holders?,
+        };
+        if let (Wait::Lock(lock), false) = (&mut thread.wait, holders.is_empty()) {
+            lock.holders = holders.into_iter().map(|it| Holder { claim: Claim::HeldAtFork, ..it }).collect();
+            thread.origin.clone_from(&forking);
+        }
+    }
+    Ok(())
 }

@@ -67,3 +67,8 @@ pub(crate) fn register(memory: &Memory, address: u64, register: Register) -> Opt
         _ => Some(part(5, number - 16, 64).to_vec()),
     }
 }
+
+/// `mxcsr` in the image at `address`.
+pub(crate) fn mxcsr(memory: &Memory, address: u64) -> Option<u32> {
+    memory.words(address.checked_add(MXCSR.start as u64).filter(|_| address != 0)?).map(|[word]| word as u32)
+}

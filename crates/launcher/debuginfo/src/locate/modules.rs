@@ -52,14 +52,16 @@ pub(super) enum Undescribed {
 impl Modules {
     /// Builds the modules from the reported mappings and the files' ELF segments.
     pub(super) fn new(raw: &[RawModule], relocated: &[(PathBuf, PathBuf)]) -> Self {
-        let mut modules: Vec<Module> = Vec::new();
-        let mut seen: Vec<&RawModule> = Vec::new();
+        let mut all: Vec<(&RawModule, Module)> = Vec::new();
         for raw in raw {
-            if seen.contains(&raw) {
-                continue;
+            if all.iter().all(|(seen, _)| *seen != raw) {
+                all.push((raw, Module::new(raw, current_path(&raw.file, relocated))));
             }
-            seen.push(raw);
-            let mut module = Module::new(raw, current_path(&raw.file, relocated));
+        }
+        // A second mapping of some code may lie below the module.
+        all.sort_by_key(|(_, module)| !module.begins);
+        let mut modules: Vec<Module> = Vec::new();
+        for (raw, mut module) in all {
             if !module.begins && modules.iter().any(|known| known.is_elsewhere(&module)) {
                 module.restrict_to(raw);
             }

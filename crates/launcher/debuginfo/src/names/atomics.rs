@@ -33,7 +33,7 @@ pub(super) fn atomic_code(entries: &Entries<'_>) -> Vec<AtomicRange> {
                 None => is_atomic(entries, entry),
             };
             if is_one {
-                found.extend(entries.ranges(entry).into_iter().map(|range| AtomicRange { range, inlined }));
+                found.extend(entry.ranges().into_iter().map(|range| AtomicRange { range, inlined }));
             }
         });
     }

@@ -166,7 +166,7 @@ fn leads_to_atomic<'a>(entries: &Entries<'a>, entry: &Entry<'a>) -> bool {
 
 fn line_table(entries: &Entries<'_>, offset: usize) -> Option<LineTable> {
     let root = entries.root(offset)?;
-    let unit = root.unit.unit_ref(&entries.dwarf);
+    let unit = root.unit_ref();
     let mut program = unit.line_program.clone()?.rows();
     // Files count from 0 in DWARF 5, and from 1 before.
     let first_file = u64::from(program.header().version() < 5);

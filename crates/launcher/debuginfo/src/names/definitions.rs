@@ -33,7 +33,7 @@ fn each_class<'a>(entries: &Entries<'a>, root: &Entry<'a>, visit: &mut dyn FnMut
 fn collect(entries: &Entries<'_>) -> Definitions {
     let mut declared = Vec::new();
     let mut defined = HashMap::new();
-    for root in entries.unit_starts().into_iter().filter_map(|start| entries.root(start)) {
+    for root in entries.all_roots() {
         each_class(entries, &root, &mut |entry, name| {
             let Some(size) = entry.number(gimli::DW_AT_byte_size) else {
                 return declared.push((entry.section_offset(), name.to_owned()));

@@ -1,41 +1,30 @@
 //! Low-level access to DWARF entries: the unit for an address, an entry's attributes, and references, including those
-//! into other units and into the supplementary file that `dwz` makes.
+//! into other units and [files].
 //!
 //! addr2line provides lines and inlined frames, but does not expose the entries.
 
+mod files;
+
 use super::definitions::Definitions;
-use super::elf;
-use gimli::{
-    AttributeValue, DebugInfoOffset, DwAt, DwTag, Dwarf, DwarfSections, EndianSlice, Expression, LittleEndian,
-    SectionId, Unit, UnitOffset,
-};
+use files::{File, Kind, Section, Sections, Splits, sections};
+use gimli::{AttributeValue, DwAt, DwTag, EndianSlice, Expression, LittleEndian, Unit, UnitOffset, UnitRef};
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 pub(super) type Slice<'a> = EndianSlice<'a, LittleEndian>;
 
 /// The debug information of one file.
 pub(super) struct Debug {
-    sections: DwarfSections<Section>,
-    supplement: Option<DwarfSections<Section>>,
+    sections: Sections,
+    supplement: Option<Sections>,
+    splits: Splits,
     spans: OnceCell<Vec<Span>>,
     definitions: OnceCell<Definitions>,
     pub(super) globals: OnceCell<Vec<super::variables::Global>>,
     pub(super) thread_locals: OnceCell<Vec<super::variables::Global>>,
-}
-
-struct Section {
-    id: SectionId,
-    bytes: Vec<u8>,
-}
-
-impl Section {
-    fn slice(&self) -> Slice<'_> {
-        EndianSlice::new(&self.bytes, LittleEndian)
-    }
 }
 
 /// An address range of one unit's code.
@@ -53,6 +42,7 @@ impl Debug {
         Some(Self {
             sections: sections(path)?,
             supplement,
+            splits: Splits::new(path),
             spans: OnceCell::new(),
             definitions: OnceCell::new(),
             globals,
@@ -62,24 +52,20 @@ impl Debug {
 
     /// A view of the entries.
     pub(super) fn entries(&self) -> Entries<'_> {
-        let dwarf = match &self.supplement {
+        let own = || match &self.supplement {
             Some(supplement) => self.sections.borrow_with_sup(supplement, Section::slice),
             None => self.sections.borrow(Section::slice),
         };
-        Entries { dwarf, units: RefCell::default(), starts: Default::default(), definitions: &self.definitions }
-    }
-
-    /// The section that has the location lists of a unit.
-    pub(super) fn location_lists(&self, unit: gimli::Encoding) -> &[u8] {
-        let wanted = if unit.version >= 5 { SectionId::DebugLocLists } else { SectionId::DebugLoc };
-        // gimli has no other way to the bytes of these sections.
-        let mut found = &[][..];
-        self.sections.borrow(|section| {
-            if section.id == wanted {
-                found = &section.bytes;
-            }
-        });
-        found
+        let supplement =
+            self.supplement.as_ref().map(|it| File::new(it.borrow(Section::slice), Some(it), Kind::Supplement));
+        Entries {
+            own: Rc::new(File::new(own(), Some(&self.sections), Kind::Own)),
+            supplement: supplement.map(Rc::new),
+            splits: &self.splits,
+            units: RefCell::default(),
+            split_roots: RefCell::default(),
+            definitions: &self.definitions,
+        }
     }
 
     /// The unit whose code contains `address`.
@@ -90,29 +76,24 @@ impl Debug {
     }
 }
 
-fn sections(path: &Path) -> Option<DwarfSections<Section>> {
-    elf::with_elf(path, |file| {
-        DwarfSections::load(|id: SectionId| Ok::<_, gimli::Error>(Section { id, bytes: elf::section(file, id.name()) }))
-            .ok()
-    })?
-}
-
 /// Parsed units, by whether they are in the supplementary file and by offset.
 type Units<'a> = BTreeMap<(bool, usize), Rc<Unit<Slice<'a>>>>;
 
 /// The entries of one file, with a cache of parsed units.
 pub(super) struct Entries<'a> {
-    pub(super) dwarf: Dwarf<Slice<'a>>,
+    own: Rc<File<'a>>,
+    supplement: Option<Rc<File<'a>>>,
+    splits: &'a Splits,
     units: RefCell<Units<'a>>,
-    /// The offsets of the units in the main and the supplementary file.
-    starts: [OnceCell<Vec<usize>>; 2],
+    /// The root of each split unit that has been sought, by the index of its skeleton.
+    split_roots: RefCell<BTreeMap<usize, Option<Entry<'a>>>>,
     pub(super) definitions: &'a OnceCell<Definitions>,
 }
 
 /// A debugging information entry (DIE).
 #[derive(Clone)]
 pub(super) struct Entry<'a> {
-    supplementary: bool,
+    file: Rc<File<'a>>,
     pub(super) unit: Rc<Unit<Slice<'a>>>,
     pub(super) offset: UnitOffset,
 }
@@ -149,12 +130,62 @@ impl<'a> Entry<'a> {
 
     /// Whether the entry is in the supplementary file.
     pub(super) fn supplementary(&self) -> bool {
-        self.supplementary
+        self.file.kind == Kind::Supplement
     }
 
-    /// The entry's offset in `.debug_info`.
+    /// The entry's offset in its module, or in the supplementary file.
     pub(super) fn section_offset(&self) -> Option<usize> {
-        self.unit.header.offset().as_debug_info_offset()?.0.checked_add(self.offset.0)
+        self.file.offset(self.unit.header.offset()).checked_add(self.offset.0)
+    }
+
+    /// Its unit, with the sections to which that refers.
+    pub(super) fn unit_ref(&self) -> UnitRef<'_, Slice<'a>> {
+        self.unit.unit_ref(&self.file.dwarf)
+    }
+
+    /// gcc's location views of the variable, and what follows them. In a split unit they count from the end of a header.
+    pub(super) fn location_views(&self) -> Option<&'a [u8]> {
+        let base = if matches!(self.file.kind, Kind::Split(_)) { self.unit.loclists_base.0 } else { 0 };
+        let offset = self.value(gimli::DW_AT_GNU_locviews)?.offset_value()?.checked_add(base)?;
+        self.file.location_lists(self.unit.encoding()).get(offset..)
+    }
+
+    fn root_of(file: &Rc<File<'a>>, unit: Rc<Unit<Slice<'a>>>) -> Option<Self> {
+        let offset = unit.entries().next_dfs().ok()??.1.offset();
+        Some(Self { file: Rc::clone(file), unit, offset })
+    }
+
+    /// The code ranges of a function or block.
+    pub(super) fn ranges(&self) -> Vec<Range<u64>> {
+        let mut all = Vec::new();
+        let Ok(found) = self.unit.entry(self.offset) else { return all };
+        let Ok(mut ranges) = self.unit_ref().die_ranges(&found) else { return all };
+        while let Ok(Some(range)) = ranges.next() {
+            all.extend((range.begin < range.end).then_some(range.begin..range.end));
+        }
+        all
+    }
+
+    /// Whether the code of a function or block contains `address`.
+    pub(super) fn contains(&self, address: u64) -> bool {
+        self.ranges().iter().any(|range| range.contains(&address))
+    }
+
+    /// A variable's location expressions, each with the code range in which it is valid. `None` means the whole scope.
+    pub(super) fn locations(
+        &self,
+        value: AttributeValue<Slice<'a>>,
+    ) -> Vec<(Option<Range<u64>>, Expression<Slice<'a>>)> {
+        if let Some(always) = value.exprloc_value() {
+            return vec![(None, always)];
+        }
+        let mut found = Vec::new();
+        let Ok(Some(mut lists)) = self.unit_ref().attr_locations(value) else { return found };
+        while let Ok(Some(one)) = lists.next() {
+            let range = one.range.begin..one.range.end;
+            found.extend((range.start < range.end).then_some((Some(range), one.data)));
+        }
+        found
     }
 
     /// Another entry of the same unit.
@@ -178,36 +209,34 @@ impl<'a> Entry<'a> {
 /// A function or an inlined instance of one.
 pub(super) struct Code<'e, 'a> {
     pub(super) entry: &'e Entry<'a>,
-    /// The `.debug_info` offset of its `DW_AT_abstract_origin`, if that is in the same file.
+    /// The offset of its `DW_AT_abstract_origin`, if that is in the same file.
     pub(super) origin: Option<usize>,
     pub(super) inlined: bool,
 }
 
 impl<'a> Entries<'a> {
-    fn file(&self, supplementary: bool) -> Option<&Dwarf<Slice<'a>>> {
-        if supplementary { self.dwarf.sup() } else { Some(&self.dwarf) }
-    }
-
-    /// The `.debug_info` offsets of the main file's units.
+    /// The `.debug_info` offsets of the module's compilation units.
     pub(super) fn unit_starts(&self) -> Vec<usize> {
-        self.starts_in(false)
+        let units = self.own.headers().iter().filter(|header| !files::is_of_type(header));
+        units.map(|header| self.own.offset(header.offset())).collect()
     }
 
-    /// The offsets of the units in the main or the supplementary file, in ascending order.
-    fn starts_in(&self, supplementary: bool) -> Vec<usize> {
-        let mut starts = Vec::new();
-        let Some(mut units) = self.file(supplementary).map(Dwarf::units) else { return starts };
-        while let Ok(Some(header)) = units.next() {
-            starts.extend(header.offset().as_debug_info_offset().map(|offset| offset.0));
+    /// The root entries of the module's compilation units and type units.
+    pub(super) fn all_roots(&self) -> Vec<Entry<'a>> {
+        let mut roots: Vec<Entry<'a>> = self.unit_starts().into_iter().filter_map(|start| self.root(start)).collect();
+        let split = roots.iter().map(|root| Rc::clone(&root.file)).filter(|file| file.kind != Kind::Own);
+        for file in split.chain([Rc::clone(&self.own)]).collect::<Vec<_>>() {
+            let types = (0..file.headers().len()).filter(|&index| files::is_of_type(&file.headers()[index]));
+            roots.extend(types.filter_map(|index| Entry::root_of(&file, self.unit(&file, index)?)));
         }
-        starts
+        roots
     }
 
     fn spans(&self) -> Vec<Span> {
         let mut spans = Vec::new();
         for unit in self.unit_starts() {
-            let Some(found) = self.unit(false, unit) else { continue };
-            let Ok(mut ranges) = self.dwarf.unit_ranges(&found) else { continue };
+            let Some(found) = self.own.index_of(unit).and_then(|index| self.unit(&self.own, index)) else { continue };
+            let Ok(mut ranges) = self.own.dwarf.unit_ranges(&found) else { continue };
             while let Ok(Some(range)) = ranges.next() {
                 spans.push(Span { start: range.begin, end: range.end, unit });
             }
@@ -216,30 +245,51 @@ impl<'a> Entries<'a> {
         spans
     }
 
-    /// The unit that begins at `start`.
-    fn unit(&self, supplementary: bool, start: usize) -> Option<Rc<Unit<Slice<'a>>>> {
-        if let Some(unit) = self.units.borrow().get(&(supplementary, start)) {
+    /// The unit of `file` with this index.
+    fn unit(&self, file: &File<'a>, index: usize) -> Option<Rc<Unit<Slice<'a>>>> {
+        let header = *file.headers().get(index)?;
+        let key = (file.kind == Kind::Supplement, file.offset(header.offset()));
+        if let Some(unit) = self.units.borrow().get(&key) {
             return Some(Rc::clone(unit));
         }
-        let dwarf = self.file(supplementary)?;
-        let header = dwarf.debug_info.header_from_offset(DebugInfoOffset(start)).ok()?;
-        let unit = Rc::new(dwarf.unit(header).ok()?);
-        self.units.borrow_mut().insert((supplementary, start), Rc::clone(&unit));
+        let unit = Rc::new(file.dwarf.unit(header).ok()?);
+        self.units.borrow_mut().insert(key, Rc::clone(&unit));
         Some(unit)
     }
 
-    /// The root entry of the unit at `start`.
+    /// The root of the split unit whose skeleton has this index. It gets the skeleton's addresses and line table.
+    fn split_root(&self, index: usize) -> Option<Entry<'a>> {
+        let read = || {
+            let skeleton = self.unit(&self.own, index)?;
+            let file = Rc::new(self.splits.file(&self.own.dwarf, &skeleton, (index, self.own.headers().len()))?);
+            let header = *file.headers().iter().find(|header| !files::is_of_type(header))?;
+            let mut unit = file.dwarf.unit(header).ok().filter(|unit| unit.dwo_id == skeleton.dwo_id)?;
+            unit.copy_relocated_attributes(&skeleton);
+            unit.line_program.clone_from(&skeleton.line_program);
+            unit.comp_dir = skeleton.comp_dir.or(unit.comp_dir);
+            let unit = Rc::new(unit);
+            self.units.borrow_mut().insert((false, file.offset(header.offset())), Rc::clone(&unit));
+            Entry::root_of(&file, unit)
+        };
+        self.split_roots.borrow_mut().entry(index).or_insert_with(read).clone()
+    }
+
+    /// The root entry of the unit at `start`, or of its split unit.
     pub(super) fn root(&self, start: usize) -> Option<Entry<'a>> {
-        let unit = self.unit(false, start)?;
-        let mut cursor = unit.entries();
-        let (_, entry) = cursor.next_dfs().ok()??;
-        let offset = entry.offset();
-        Some(Entry { supplementary: false, unit, offset })
+        let index = self.own.index_of(start)?;
+        let unit = self.unit(&self.own, index)?;
+        unit.dwo_id.and_then(|_| self.split_root(index)).or_else(|| Entry::root_of(&self.own, unit))
+    }
+
+    /// The `.dwo` file of the unit at `start`, if that is missing or belongs to another build.
+    pub(super) fn missing_split(&self, start: usize) -> Option<PathBuf> {
+        let root = self.root(start).filter(|root| root.file.kind == Kind::Own)?;
+        Splits::path_of(&self.own.dwarf, &root.unit)
     }
 
     /// The entry at `offset` of the unit at `start`.
     pub(super) fn at(&self, start: usize, offset: UnitOffset) -> Option<Entry<'a>> {
-        Some(Entry { supplementary: false, unit: self.unit(false, start)?, offset })
+        Some(self.root(start)?.sibling(offset))
     }
 
     /// An attribute of the entry, or of the declaration that it completes.
@@ -257,42 +307,57 @@ impl<'a> Entries<'a> {
 
     /// The entry that an attribute refers to.
     pub(super) fn reference(&self, entry: &Entry<'a>, name: DwAt) -> Option<Entry<'a>> {
-        let (supplementary, absolute) = match entry.value(name)? {
-            AttributeValue::UnitRef(offset) => return Some(entry.sibling(offset)),
-            AttributeValue::DebugInfoRef(offset) => (entry.supplementary, offset),
-            AttributeValue::DebugInfoRefSup(offset) => (true, offset),
+        let found = match entry.value(name)? {
+            AttributeValue::UnitRef(offset) => entry.sibling(offset),
+            AttributeValue::DebugInfoRef(offset) => self.in_file(&entry.file, entry.file.offset(offset.into()))?,
+            AttributeValue::DebugInfoRefSup(offset) => self.at_section_offset(true, offset.0)?,
+            AttributeValue::DebugTypesRef(signature) => {
+                return self.in_file(&entry.file, entry.file.type_named(signature)?);
+            }
             _ => return None,
         };
-        self.at_section_offset(supplementary, absolute.0)
+        // A unit that needs more than a reference to a type of a type unit has a stub for it.
+        match found.value(gimli::DW_AT_signature).filter(|_| name == gimli::DW_AT_type) {
+            Some(AttributeValue::DebugTypesRef(signature)) => {
+                found.file.type_named(signature).and_then(|it| self.in_file(&found.file, it)).or(Some(found))
+            }
+            _ => Some(found),
+        }
     }
 
-    /// The entry at this offset in `.debug_info` of the main or the supplementary file.
-    pub(super) fn at_section_offset(&self, supplementary: bool, section_offset: usize) -> Option<Entry<'a>> {
-        let starts = self.starts[usize::from(supplementary)].get_or_init(|| self.starts_in(supplementary));
-        let start = *starts[..starts.partition_point(|start| *start <= section_offset)].last()?;
-        let unit = self.unit(supplementary, start)?;
-        let offset = DebugInfoOffset(section_offset).to_unit_offset(&unit.header)?;
-        Some(Entry { supplementary, unit, offset })
+    fn in_file(&self, file: &Rc<File<'a>>, offset: usize) -> Option<Entry<'a>> {
+        let unit = self.unit(file, file.index_of(offset)?)?;
+        let offset = UnitOffset(offset - file.offset(unit.header.offset()));
+        (offset.0 < unit.header.length_including_self()).then(|| Entry { file: Rc::clone(file), unit, offset })
+    }
+
+    /// The inverse of [`Entry::section_offset`].
+    pub(super) fn at_section_offset(&self, supplementary: bool, offset: usize) -> Option<Entry<'a>> {
+        match Kind::at(offset) {
+            _ if supplementary => self.in_file(self.supplement.as_ref()?, offset),
+            Kind::Split(index) => self.in_file(&self.split_root(index)?.file, offset),
+            _ => self.in_file(&self.own, offset),
+        }
     }
 
     /// The name of the entry, or of the declaration that it completes.
     pub(super) fn name(&self, entry: &Entry<'a>) -> Option<String> {
         let (owner, value) = self.inherited(entry, gimli::DW_AT_name)?;
-        let text = self.file(owner.supplementary)?.attr_string(&owner.unit, value).ok()?;
+        let text = owner.unit_ref().attr_string(value).ok()?;
         Some(text.to_string_lossy().into_owned())
     }
 
     /// The symbol of a function, or of the declaration that it completes.
     pub(super) fn linkage_name(&self, entry: &Entry<'a>) -> Option<String> {
         let (owner, value) = self.inherited(entry, gimli::DW_AT_linkage_name)?;
-        let text = self.file(owner.supplementary)?.attr_string(&owner.unit, value).ok()?;
+        let text = owner.unit_ref().attr_string(value).ok()?;
         Some(text.to_string_lossy().into_owned())
     }
 
     /// Calls `visit` with each function and inlined instance in the unit at `start`.
     pub(super) fn each_code(&self, start: usize, mut visit: impl FnMut(Code<'_, 'a>)) {
-        let Some(unit) = self.unit(false, start) else { return };
-        let mut entry = Entry { supplementary: false, unit: Rc::clone(&unit), offset: UnitOffset(0) };
+        let Some(mut entry) = self.root(start) else { return };
+        let unit = Rc::clone(&entry.unit);
         let mut cursor = unit.entries();
         while let Ok(Some((_, found))) = cursor.next_dfs() {
             let inlined = found.tag() == gimli::DW_TAG_inlined_subroutine;
@@ -300,8 +365,8 @@ impl<'a> Entries<'a> {
                 continue;
             }
             let origin = match found.attr_value(gimli::DW_AT_abstract_origin) {
-                Ok(Some(AttributeValue::UnitRef(offset))) => start.checked_add(offset.0),
-                Ok(Some(AttributeValue::DebugInfoRef(offset))) => Some(offset.0),
+                Ok(Some(AttributeValue::UnitRef(offset))) => entry.sibling(offset).section_offset(),
+                Ok(Some(AttributeValue::DebugInfoRef(offset))) => Some(entry.file.offset(offset.into())),
                 _ => None,
             };
             entry.offset = found.offset();
@@ -309,49 +374,20 @@ impl<'a> Entries<'a> {
         }
     }
 
-    /// The code ranges of a function or block.
-    pub(super) fn ranges(&self, entry: &Entry<'a>) -> Vec<Range<u64>> {
-        let mut all = Vec::new();
-        let Ok(found) = entry.unit.entry(entry.offset) else { return all };
-        let Ok(mut ranges) = self.dwarf.die_ranges(&entry.unit, &found) else { return all };
-        while let Ok(Some(range)) = ranges.next() {
-            all.extend((range.begin < range.end).then_some(range.begin..range.end));
-        }
-        all
-    }
-
-    /// Whether the code of a function or block contains `address`.
-    pub(super) fn contains(&self, entry: &Entry<'a>, address: u64) -> bool {
-        self.ranges(entry).iter().any(|range| range.contains(&address))
-    }
-
-    /// A variable's location expressions, each with the code range in which it is valid. `None` means the whole scope.
-    pub(super) fn locations(
-        &self,
-        entry: &Entry<'a>,
-        value: AttributeValue<Slice<'a>>,
-    ) -> Vec<(Option<Range<u64>>, Expression<Slice<'a>>)> {
-        if let Some(always) = value.exprloc_value() {
-            return vec![(None, always)];
-        }
-        let mut found = Vec::new();
-        let Ok(Some(mut lists)) = self.dwarf.attr_locations(&entry.unit, value) else { return found };
-        while let Ok(Some(one)) = lists.next() {
-            let range = one.range.begin..one.range.end;
-            found.extend((range.start < range.end).then_some((Some(range), one.data)));
-        }
-        found
-    }
-
     /// The address, if a location expression is just a fixed address.
     pub(super) fn fixed_address(&self, unit: &Unit<Slice<'a>>, value: &AttributeValue<Slice<'a>>) -> Option<u64> {
         let mut operations = value.exprloc_value()?.operations(unit.encoding());
         let address = match operations.next().ok()?? {
             gimli::Operation::Address { address } => address,
-            gimli::Operation::AddressIndex { index } => self.dwarf.address(unit, index).ok()?,
+            gimli::Operation::AddressIndex { index } => self.own.dwarf.address(unit, index).ok()?,
             _ => return None,
         };
         operations.next().ok()?.is_none().then_some(address)
+    }
+
+    /// The operand of `DW_OP_constx`, which compilers use only for thread-local variables.
+    pub(super) fn indexed_constant(&self, unit: &Unit<Slice<'a>>, index: gimli::DebugAddrIndex) -> Option<u64> {
+        Some(self.splits.thread_local_offset(self.own.dwarf.address(unit, index).ok()?))
     }
 
     /// The offset in the file's TLS block, if a location expression refers to thread-local storage.
@@ -361,7 +397,7 @@ impl<'a> Entries<'a> {
             gimli::Operation::UnsignedConstant { value } => value,
             gimli::Operation::Address { address } => address,
             gimli::Operation::AddressIndex { index } | gimli::Operation::ConstantIndex { index } => {
-                self.dwarf.address(unit, index).ok()?
+                self.indexed_constant(unit, index)?
             }
             _ => return None,
         };
@@ -378,7 +414,7 @@ impl<'a> Entries<'a> {
         };
         let program = owner.unit.line_program.as_ref()?;
         let file = program.header().file(index)?;
-        let name = self.file(owner.supplementary)?.attr_string(&owner.unit, file.path_name()).ok()?;
+        let name = owner.unit_ref().attr_string(file.path_name()).ok()?;
         Some((name.to_string_lossy().into_owned(), line.udata_value()?))
     }
 }

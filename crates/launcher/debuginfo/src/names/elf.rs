@@ -153,12 +153,12 @@ pub(super) fn debug_file(path: &Path, roots: &[PathBuf]) -> Option<PathBuf> {
     })?
 }
 
-/// The size of the `PT_TLS` segment of the file at `path`.
-pub(super) fn tls_bytes(path: &Path) -> Option<u64> {
+/// The file addresses of the `PT_TLS` segment of the file at `path`.
+pub(super) fn tls_segment(path: &Path) -> Option<std::ops::Range<u64>> {
     with_elf(path, |elf| {
         let endian = elf.endian();
         let found = elf.elf_program_headers().iter().find(|header| header.p_type(endian) == object::elf::PT_TLS)?;
-        Some(found.p_memsz(endian))
+        Some(found.p_vaddr(endian)..found.p_vaddr(endian).checked_add(found.p_memsz(endian))?)
     })?
 }
 

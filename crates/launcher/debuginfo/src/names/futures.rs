@@ -101,8 +101,7 @@ impl<'a> Walk<'_, 'a> {
         };
         let header = variant.unit.line_program.as_ref()?.header();
         let file = header.file(index)?;
-        let text =
-            |value| Some(self.entries.dwarf.attr_string(&variant.unit, value).ok()?.to_string_lossy().into_owned());
+        let text = |value| Some(variant.unit_ref().attr_string(value).ok()?.to_string_lossy().into_owned());
         let parts =
             [variant.unit.comp_dir.map(|it| it.to_string_lossy().into_owned()), file.directory(header).and_then(text)];
         let path: std::path::PathBuf = parts.into_iter().flatten().chain(text(file.path_name())).collect();
@@ -194,7 +193,7 @@ impl Symbols {
         let entries = debug.entries();
         let function_at = |address: u64| {
             let pc = address.wrapping_sub(module.raw.bias);
-            locals::function(&entries, &entries.root(debug.unit_of(pc)?)?, pc)
+            locals::function(&entries.root(debug.unit_of(pc)?)?, pc)
         };
         let mut walk =
             Walk { entries: &entries, function_at: &function_at, read, values_left: VALUES_MAX, frames: Vec::new() };
@@ -233,9 +232,7 @@ impl Symbols {
                 let function = (walk.function_at)(pc)?;
                 let base = locals::frame_base(&function, stack.slots[index] + 8).unwrap_or(stack.slots[index - 1] + 8);
                 Walk::variables(&function).into_iter().find_map(|variable| {
-                    let Operation::FrameOffset { offset } =
-                        lookup::location(walk.entries, &variable, pc.wrapping_sub(bias))?
-                    else {
+                    let Operation::FrameOffset { offset } = lookup::location(&variable, pc.wrapping_sub(bias))? else {
                         return None;
                     };
                     walk.enter(

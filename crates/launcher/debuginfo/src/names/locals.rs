@@ -15,20 +15,20 @@ const FRAME_POINTER_BELOW: u64 = 16;
 pub(super) fn find(debug: &Debug, pc: u64, frame: u64, address: u64) -> Option<(String, Variable)> {
     let unit = debug.unit_of(pc)?;
     let entries = debug.entries();
-    let function = function(&entries, &entries.root(unit)?, pc)?;
+    let function = function(&entries.root(unit)?, pc)?;
     let base = frame_base(&function, frame)?;
     let found = search(&entries, &function, pc, base, address)?;
     Some((entries.name(&function)?, found))
 }
 
 /// The innermost non-inlined function that contains `pc`.
-pub(super) fn function<'a>(entries: &Entries<'a>, root: &Entry<'a>, pc: u64) -> Option<Entry<'a>> {
+pub(super) fn function<'a>(root: &Entry<'a>, pc: u64) -> Option<Entry<'a>> {
     let mut cursor = root.unit.entries();
     let mut found = None;
     while let Ok(Some((_, entry))) = cursor.next_dfs() {
         if entry.tag() == gimli::DW_TAG_subprogram {
             let entry = root.sibling(entry.offset());
-            if entries.contains(&entry, pc) {
+            if entry.contains(pc) {
                 found = Some(entry);
             }
         }
@@ -48,7 +48,7 @@ pub(super) fn frame_base(function: &Entry<'_>, frame: u64) -> Option<u64> {
 /// The variable that contains `address`, in `within` or in those of its nested blocks and inlined functions that contain
 /// `pc`. The variables of the others may have the same slot at another time.
 fn search<'a>(entries: &Entries<'a>, within: &Entry<'a>, pc: u64, base: u64, address: u64) -> Option<Variable> {
-    let is_active = |scope: &Entry<'a>| entries.contains(scope, pc) || entries.ranges(scope).is_empty();
+    let is_active = |scope: &Entry<'a>| scope.contains(pc) || scope.ranges().is_empty();
     within.children().into_iter().find_map(|child| match child.tag()? {
         gimli::DW_TAG_variable | gimli::DW_TAG_formal_parameter => {
             let start = address_of(&child, base)?;

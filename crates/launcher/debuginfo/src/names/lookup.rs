@@ -2,14 +2,15 @@
 //!
 //! The frames of a stack are searched from the inside out, and then the globals of each module.
 
-use super::dwarf::{Entries, Entry};
-use super::values::scope::{Viewpoint, scopes_of};
+use super::dwarf::Entry;
+use super::values::scope::{Scope, Viewpoint, scopes_of};
 use super::values::{Absent, Context, Expression, Machine, Path, RBP, RSP};
 use super::{Scalar, Symbols, demangle, locals};
 use crate::frames::is_system;
 use crate::stacks::RawStack;
 use gimli::Operation;
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 /// The most location views of one instruction that are tried.
 const VIEWS_MAX: u64 = 16;
@@ -46,6 +47,9 @@ pub enum LookupError {
     /// The variable has no location there.
     #[error("the variable is optimised out there; build with -O0, or name another one")]
     OptimisedOut,
+    /// The debug information only says how to compute the variable, whose value is this.
+    #[error("it is {0} there, but lies in no register and no memory; name what it is computed from")]
+    NoStorage(String),
     /// This rest of the name does not fit the type before it.
     #[error("it has no part `{0}`; use .member, ->member and [NUMBER] as its type allows")]
     NoPart(String),
@@ -194,7 +198,7 @@ impl Symbols {
         let bias = module.raw.bias;
         let pc = pc.wrapping_sub(bias);
         let entries = &debug.entries();
-        let function = locals::function(entries, &entries.root(debug.unit_of(pc)?)?, pc)?;
+        let function = locals::function(&entries.root(debug.unit_of(pc)?)?, pc)?;
         let frame_address = stack.slots[index] + 8;
         let frame = StackFrame {
             is_innermost: index == 0,
@@ -203,21 +207,30 @@ impl Symbols {
             frame_address: Some(frame_address),
             ..innermost
         };
-        let scopes = &scopes_of(entries, &function);
+        let scopes = &scopes_of(&function);
         let context = Context { debug, entries, bias, function: Some(function), pc, view: None, spills: Vec::new() };
-        let at_view = |view| {
+        let at_view = |view, owner| {
             let viewpoint =
-                Viewpoint { context: Context { view, ..context.clone() }, scopes, owner: None, next_line: u64::MAX };
+                Viewpoint { context: Context { view, ..context.clone() }, scopes, owner, next_line: u64::MAX };
             Some(located(
                 if is_local { viewpoint.compile_local(self, path)? } else { viewpoint.compile(self, path) },
                 &frame,
             ))
         };
-        Some(match at_view(None)? {
-            // A statement without code may have been the variable's last one.
-            Err(LookupError::OptimisedOut) if index == 0 && is_local => {
-                (0..VIEWS_MAX).rev().find_map(|view| at_view(Some(view))?.ok()).ok_or(LookupError::OptimisedOut)
-            }
+        let found = at_view(None, None);
+        // A statement without code may have been the variable's last one, and may lie outside the code of its block.
+        if index == 0 && is_local && matches!(found, None | Some(Err(LookupError::OptimisedOut))) {
+            let is_live = |scope: &&Scope<'_>| {
+                let is_here = |range: &Range<u64>| (range.start..=range.end).contains(&pc);
+                scopes[scope.owner].ranges.iter().any(is_here) && !scope.variables.is_empty()
+            };
+            let owners: BTreeSet<usize> = scopes.iter().filter(is_live).map(|scope| scope.owner).collect();
+            let views = || [None].into_iter().chain((0..VIEWS_MAX).rev().map(Some));
+            let mut all =
+                owners.iter().rev().flat_map(|&owner| views().filter_map(move |view| at_view(view, Some(owner))));
+            return all.find(|it| matches!(it, Ok(_) | Err(LookupError::NoStorage(_)))).or(found);
+        }
+        Some(match found? {
             Ok(Located { found: Found { storage: Storage::Register(_), .. }, .. }) if index > 0 => {
                 Err(LookupError::OptimisedOut)
             }
@@ -227,12 +240,8 @@ impl Symbols {
 }
 
 /// The location of a variable at `pc`, if it is a single operation.
-pub(super) fn location<'a>(
-    entries: &Entries<'a>,
-    variable: &Entry<'a>,
-    pc: u64,
-) -> Option<Operation<super::dwarf::Slice<'a>>> {
-    let all = entries.locations(variable, variable.value(gimli::DW_AT_location)?);
+pub(super) fn location<'a>(variable: &Entry<'a>, pc: u64) -> Option<Operation<super::dwarf::Slice<'a>>> {
+    let all = variable.locations(variable.value(gimli::DW_AT_location)?);
     let (_, expression) = all.into_iter().find(|(range, _)| range.as_ref().is_none_or(|it| it.contains(&pc)))?;
     let mut operations = expression.operations(variable.unit.encoding());
     let first = operations.next().ok()??;

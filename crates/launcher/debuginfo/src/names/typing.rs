@@ -145,7 +145,7 @@ impl<'a> Reading<'_, 'a> {
             let entry = root.sibling(found.offset());
             match found.tag() {
                 gimli::DW_TAG_subprogram => {
-                    let (ranges, base) = (self.entries.ranges(&entry), base(&entry));
+                    let (ranges, base) = (entry.ranges(), base(&entry));
                     let base = (!ranges.is_empty()).then_some(base);
                     if base.is_some() {
                         self.functions.push(TypedFunction { ranges: ranges.clone(), variables: Vec::new() });
@@ -154,7 +154,7 @@ impl<'a> Reading<'_, 'a> {
                 }
                 gimli::DW_TAG_lexical_block | gimli::DW_TAG_inlined_subroutine => {
                     let base = scopes.last().and_then(|scope| scope.base);
-                    let own = self.entries.ranges(&entry);
+                    let own = entry.ranges();
                     let ranges = match scopes.last() {
                         Some(around) if own.is_empty() => around.ranges.clone(),
                         _ => own,
@@ -176,7 +176,7 @@ impl<'a> Reading<'_, 'a> {
         }
         let Some((scope, base)) = scope.and_then(|scope| Some((scope, scope.base?))) else { return };
         let mut held = Vec::new();
-        for (range, expression) in self.entries.locations(entry, location) {
+        for (range, expression) in entry.locations(location) {
             let ranges = range.map_or_else(|| scope.ranges.clone(), |range| vec![range]);
             let Some(place) = place(entry, expression) else { continue };
             held.extend(ranges.into_iter().map(|range| (range, place)));

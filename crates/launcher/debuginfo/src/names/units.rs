@@ -56,7 +56,7 @@ impl CompiledFile {
 pub(super) fn read(debug: &Debug, offset: usize) -> Option<SourceUnit> {
     let entries = debug.entries();
     let root = entries.root(offset)?;
-    let unit = root.unit.unit_ref(&entries.dwarf);
+    let unit = root.unit_ref();
     let producer = root.value(gimli::DW_AT_producer).and_then(|value| unit.attr_string(value).ok());
     let language = language(&root);
     let mut positions: BTreeMap<u64, Vec<(u32, u32)>> = BTreeMap::new();
@@ -95,7 +95,7 @@ pub(super) fn read(debug: &Debug, offset: usize) -> Option<SourceUnit> {
 pub(super) fn language(root: &Entry<'_>) -> Language {
     match root.value(gimli::DW_AT_language) {
         Some(AttributeValue::Language(language)) => language_of(language),
-        // The skeleton that `-gsplit-dwarf` leaves has none.
+        // The skeleton that `-gsplit-dwarf` leaves has none, and its `.dwo` file may be missing.
         _ => Language::Cpp,
     }
 }

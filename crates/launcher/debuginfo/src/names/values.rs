@@ -144,7 +144,11 @@ impl Expression {
     /// [`LookupError`] if it is not in one piece of memory or in one register.
     pub fn locate(&self, machine: &dyn Machine) -> Result<Found, LookupError> {
         let size = self.shape.size();
-        let storage = self.object(machine)?.storage(size).ok_or(LookupError::OptimisedOut)?;
+        let object = self.object(machine)?;
+        let Some(storage) = object.storage(size) else {
+            object.wide(size, machine)?;
+            return Err(LookupError::NoStorage(self.shape.show(&object, machine)));
+        };
         Ok(Found { storage, size, scalar: self.shape.scalar() })
     }
 

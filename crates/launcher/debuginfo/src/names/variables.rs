@@ -4,6 +4,7 @@ use super::dwarf::{Debug, Entries, Entry};
 use super::lookup::is_called;
 use super::scalar::Scalar;
 use super::values::scope::is_named;
+use gimli::AttributeValue;
 use gimli::UnitOffset;
 use std::fmt::Write;
 use std::rc::Rc;
@@ -214,16 +215,29 @@ pub(super) fn size<'a>(entries: &Entries<'a>, of: &Entry<'a>, depth: usize) -> O
     }
 }
 
+/// The lowest subscript of each dimension of an array, and the number of its elements.
+fn dimensions(array: &Entry<'_>) -> Vec<(i64, Option<u64>)> {
+    let bound = |range: &Entry<'_>, name| match range.value(name)? {
+        AttributeValue::Sdata(value) => Some(value),
+        value => value.udata_value()?.try_into().ok(),
+    };
+    let first = i64::from(array.is_of_fortran());
+    let ranges = array.children().into_iter().filter(|child| child.tag() == Some(gimli::DW_TAG_subrange_type));
+    let dimension = |range: Entry<'_>| {
+        let lower = if range.value(gimli::DW_AT_lower_bound).is_some() {
+            bound(&range, gimli::DW_AT_lower_bound)
+        } else {
+            Some(first)
+        };
+        let span = || u64::try_from(bound(&range, gimli::DW_AT_upper_bound)?.checked_sub(lower?)?).ok()?.checked_add(1);
+        (lower.unwrap_or(first), range.number(gimli::DW_AT_count).or_else(span))
+    };
+    ranges.map(dimension).collect()
+}
+
 /// How many elements an array has in each dimension.
 pub(super) fn counts(array: &Entry<'_>) -> Vec<Option<u64>> {
-    let dimensions = array.children().into_iter();
-    let dimensions = dimensions.filter(|child| child.tag() == Some(gimli::DW_TAG_subrange_type));
-    dimensions
-        .map(|range| {
-            let upper = range.number(gimli::DW_AT_upper_bound).and_then(|last| last.checked_add(1));
-            range.number(gimli::DW_AT_count).or(upper)
-        })
-        .collect()
+    dimensions(array).into_iter().map(|(_, count)| count).collect()
 }
 
 /// The path from an object to one of its members or elements.
@@ -258,16 +272,25 @@ impl Part {
         let element = entries.reference(array, gimli::DW_AT_type)?;
         let size = size(entries, &element, DEPTH_MAX).filter(|&size| size > 0)?;
         let mut index = at / size;
-        let mut indices = Vec::new();
-        // The last index varies fastest.
-        for count in counts(array).into_iter().skip(1).rev() {
+        // The first subscript of Fortran varies fastest, and the last one of other languages.
+        let is_fortran = array.is_of_fortran();
+        let mut dimensions = dimensions(array);
+        if !is_fortran {
+            dimensions.reverse();
+        }
+        let slowest = dimensions.pop().map_or(0, |(lower, _)| lower);
+        let mut subscripts = Vec::new();
+        for (lower, count) in dimensions {
             let count = count.filter(|&count| count > 0)?;
-            indices.push(index % count);
+            subscripts.push(lower.wrapping_add_unsigned(index % count).to_string());
             index /= count;
         }
-        indices.push(index);
-        for index in indices.iter().rev() {
-            let _ = write!(self.path, "[{index}]");
+        subscripts.push(slowest.wrapping_add_unsigned(index).to_string());
+        if is_fortran {
+            let _ = write!(self.path, "({})", subscripts.join(","));
+        } else {
+            subscripts.reverse();
+            let _ = write!(self.path, "[{}]", subscripts.join("]["));
         }
         Some((element, at % size))
     }
@@ -284,7 +307,7 @@ impl Part {
                 let _ = write!(self.path, ".({})", names.join("|"));
                 return None;
             }
-            [name] => self.path.extend([".", name]),
+            [name] => self.path.extend([if of.is_of_fortran() { "%" } else { "." }, name]),
             [] => {}
         }
         Some((entries.reference(child, gimli::DW_AT_type)?, *rest))

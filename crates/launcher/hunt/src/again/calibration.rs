@@ -7,13 +7,13 @@ use crate::recipe::{Aim, Effect, HOLDS_MAX, Holds, PLACES_MAX, Place, Rate, Reci
 use crate::recorder::{Logged, Recorder};
 use crate::trials::{Stop, Verdict};
 use crate::{Decider, Failure, Found, HuntError, HuntOptions, Made, Pair, Shrunk, Summary, visit};
-use relive_analyses::why::scene_at;
 use relive_debuginfo::frames::{VirtualMachine, is_dependency, is_system};
 use relive_debuginfo::names::Frame;
 use relive_processes::launch::Runtime;
 use relive_session::record::{Plan, Steering};
 use relive_timeline::interleaving::{Comparison, Row};
 use relive_trace::stalls::Action;
+use relive_why::scene_at;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::{Duration, Instant};

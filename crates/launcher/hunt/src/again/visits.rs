@@ -3,12 +3,12 @@
 use super::{Run, moved, program_of};
 use crate::recipe::{NamedVisit, Place};
 use crate::report::call_name;
-use relive_analyses::why::{scene_at, survey};
 use relive_debuginfo::frames::{VirtualMachine, is_system};
 use relive_processes::launch::Runtime;
 use relive_processes::launch::signals::is_asked_to_end;
 use relive_trace::recording::Recording;
 use relive_trace::stalls::{Kind, Location, Visit};
+use relive_why::{scene_at, survey};
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 

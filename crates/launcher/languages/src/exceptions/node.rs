@@ -21,7 +21,7 @@ use relive_debuginfo::stacks::RawModule;
 const FRAME_PREFIX: &str = "    at ";
 
 /// An ES module is named by its URL.
-fn path_of(name: &str) -> String {
+pub(crate) fn path_of(name: &str) -> String {
     let Some(encoded) = name.strip_prefix("file://") else { return name.to_owned() };
     let mut pieces = encoded.split('%');
     let mut path = pieces.next().unwrap_or_default().as_bytes().to_vec();

@@ -94,7 +94,7 @@ pub fn last_printed(language: Language, output: &str) -> Option<Exception> {
     match language {
         Language::Python => of_python(&without_colours(output)),
         Language::Java => of_java(&without_colours(output)),
-        Language::Go | Language::Rust => None,
+        Language::Go | Language::JavaScript | Language::Rust => None,
     }
 }
 

@@ -31,6 +31,9 @@ pub(super) fn go_to_print(
     since: Moment,
 ) -> Result<Stage, EngineError> {
     inspector.go_to(found.at)?;
+    if found.is_copied {
+        return Ok(Stage::Flush);
+    }
     let has_source = present_stack(program, inspector)?.iter().any(is_source);
     if program.is_python() {
         // Python buffers references to its strings, so only the making of a string leaves a store to find.

@@ -66,7 +66,10 @@ fn callers(row: &Row, rows: &[Row], spanning: &[Frame]) -> Vec<Place> {
         parting(row, rows).or(rows.iter().any(|it| !it.is_switch && spanned(it).is_some()).then_some(1))
     };
     let own = row.stack.iter().position(|frame| !is_dependency(frame));
-    let frames = row.stack.iter().enumerate().skip(1).filter(|&(depth, _)| [chosen, own].contains(&Some(depth)));
+    // The line of a script that has called native code.
+    let script = row.stack.iter().position(|frame| frame.module.is_none());
+    let frames =
+        row.stack.iter().enumerate().skip(1).filter(|&(depth, _)| [chosen, own, script].contains(&Some(depth)));
     let is_news = |frame: &&Frame| frame.line.is_some() && !is_same_line((frame, &row.stack[0]));
     frames.map(|(_, frame)| frame).filter(is_news).map(Place::of).collect()
 }

@@ -76,7 +76,8 @@ impl Waiters<'_> {
         };
         let holder = |holder: &relive_languages::Holder| Holder {
             thread: printable(holder.thread.clone()),
-            has_ended: !self.by_name.contains_key(&(waiter.group, holder.thread.as_str())),
+            has_ended: holder.claim != Claim::HeldAtFork
+                && !self.by_name.contains_key(&(waiter.group, holder.thread.as_str())),
             // No other thread is left to release a lock in a deadlock.
             claim: if deadlocked && holder.claim == Claim::Took { Claim::Owns } else { holder.claim },
             stack: Stack::of_frames(&holder.stack),
@@ -88,6 +89,7 @@ impl Waiters<'_> {
             Wait::Others { class, name, description } => of(class, name, description),
             Wait::Lock(lock) => Blocked {
                 holders: lock.holders.iter().map(holder).collect(),
+                is_fork_child: lock.holders.iter().any(|it| it.claim == Claim::HeldAtFork),
                 ..of(lock.class, &lock.name, &format!("waits for {} {}", lock.class, lock.name))
             },
         };

@@ -77,6 +77,8 @@ impl Timeline {
             let is_wanted = match self.names.language(index) {
                 Some(Language::Go) => true,
                 _ if !may_have_hung => false,
+                // node's own threads always wait.
+                Some(Language::JavaScript) => self.names.has_tokio(index),
                 Some(Language::Python | Language::Java) => !group.has_ended || !awaited.is_empty(),
                 language => language.is_some() && !awaited.is_empty() || self.names.has_tokio(index),
             };

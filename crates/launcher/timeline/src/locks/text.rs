@@ -81,7 +81,8 @@ fn list<'a>(text: &mut String, all: impl Iterator<Item = &'a Blocked>) {
             let _ = writeln!(text, "   {}", blocked.stack.at());
         }
         if !blocked.origin.0.is_empty() {
-            let _ = writeln!(text, "    it was created{}", blocked.origin.at());
+            let verb = if blocked.is_fork_child { "forked" } else { "created" };
+            let _ = writeln!(text, "    it was {verb}{}", blocked.origin.at());
         }
         if blocked.is_fork_child {
             text.push_str(

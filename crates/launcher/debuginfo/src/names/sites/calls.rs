@@ -74,7 +74,7 @@ impl Name {
     fn is_entry<'a>(&self, source: &Source<'a>, entry: &Entry<'a>) -> bool {
         let Some(own) = source.entries.name(entry) else { return false };
         // gcc gives no linkage name to a function of an anonymous namespace.
-        let symbol = || Some(demangle(symbol_at(source, source.entries.ranges(entry).first()?.start)?));
+        let symbol = || Some(demangle(symbol_at(source, entry.ranges().first()?.start)?));
         matches!(&self.0[..], [only] if is_named(entry, &own, only))
             || self.occurs_in(&own)
                 && qualified_name(&source.entries, entry).into_iter().chain(symbol()).any(|it| self.is(&it))
@@ -194,7 +194,7 @@ fn add_unit(source: &Source<'_>, start: usize, name: &Name, found: &mut Vec<Call
         if is_meant {
             named.insert(code.entry.offset);
             // An inlined call may have no instruction of its own.
-            let ranges = [code.entry].into_iter().chain(&outer).flat_map(|entry| source.entries.ranges(entry));
+            let ranges = [code.entry].into_iter().chain(&outer).flat_map(Entry::ranges);
             addresses.extend(ranges.take(1).map(|range| range.start));
         }
     });

@@ -54,23 +54,23 @@ pub(super) fn normal(path: &str) -> PathBuf {
 }
 
 /// The source file with this number in the unit of `entry`.
-fn file_of<'a>(entries: &Entries<'a>, entry: &Entry<'a>, number: u64) -> Option<PathBuf> {
-    let unit = entry.unit.unit_ref(&entries.dwarf);
+fn file_of(entry: &Entry<'_>, number: u64) -> Option<PathBuf> {
+    let unit = entry.unit_ref();
     let header = entry.unit.line_program.as_ref()?.header();
     let folder = unit.comp_dir.map(|folder| folder.to_string_lossy()).unwrap_or_default();
     Some(normal(&units::path_of(unit, header, header.file(number)?, &folder)?))
 }
 
 /// The source files of a unit, by number.
-pub(super) fn files_of<'a>(entries: &Entries<'a>, root: &Entry<'a>) -> Vec<PathBuf> {
+pub(super) fn files_of(root: &Entry<'_>) -> Vec<PathBuf> {
     let count = root.unit.line_program.as_ref().map_or(0, |program| program.header().file_names().len());
-    (0..=count as u64).map(|number| file_of(entries, root, number).unwrap_or_default()).collect()
+    (0..=count as u64).map(|number| file_of(root, number).unwrap_or_default()).collect()
 }
 
 /// The file and the line that two attributes of `entry`, or of its declaration, give.
 fn position<'a>(entries: &Entries<'a>, entry: &Entry<'a>, [file, line]: [gimli::DwAt; 2]) -> Option<(PathBuf, u64)> {
     let (owner, AttributeValue::FileIndex(number)) = entries.inherited(entry, file)? else { return None };
-    Some((file_of(entries, &owner, number)?, entries.inherited(entry, line)?.1.udata_value()?))
+    Some((file_of(&owner, number)?, entries.inherited(entry, line)?.1.udata_value()?))
 }
 
 /// The rows of a unit in the order of their addresses, without the code that the linker has discarded.
@@ -118,7 +118,7 @@ impl<'a> Source<'a> {
     pub(super) fn functions_at(&self, start: usize, rows: &[Row], addresses: &[u64]) -> Vec<Function<'_, 'a>> {
         let mut found = Vec::new();
         self.entries.each_code(start, |code| {
-            let ranges = if code.inlined { Vec::new() } else { self.entries.ranges(code.entry) };
+            let ranges = if code.inlined { Vec::new() } else { code.entry.ranges() };
             if ranges.iter().any(|range| range.start != 0 && addresses.iter().any(|address| range.contains(address))) {
                 found.push(Function::read(self, code.entry, rows));
             }
@@ -129,7 +129,7 @@ impl<'a> Source<'a> {
 
 impl<'s, 'a> Function<'s, 'a> {
     fn read(source: &'s Source<'a>, entry: &Entry<'a>, rows: &[Row]) -> Self {
-        let scopes = scopes_of(&source.entries, entry);
+        let scopes = scopes_of(entry);
         let start = scopes[0].ranges[0].start;
         let mut rows: Vec<Row> = rows.iter().filter(|row| scopes[0].contains(row.address)).copied().collect();
         // gcc may end the previous function with a row at this address, and counts the views of this one from 0.
@@ -207,8 +207,7 @@ impl<'s, 'a> Function<'s, 'a> {
     /// Where gcc says that an inlined call begins.
     pub(super) fn inlined_entry(&self, owner: usize) -> Option<(u64, u64)> {
         let entry = &self.scopes[owner].entry;
-        let address =
-            self.source.entries.dwarf.attr_address(&entry.unit, entry.value(gimli::DW_AT_entry_pc)?).ok()??;
+        let address = entry.unit_ref().attr_address(entry.value(gimli::DW_AT_entry_pc)?).ok()??;
         Some((address, entry.number(gimli::DW_AT_GNU_entry_view).unwrap_or(0)))
     }
 

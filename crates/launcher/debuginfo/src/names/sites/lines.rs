@@ -18,6 +18,8 @@ pub struct SourceFile {
     pub is_unit: bool,
     /// Some of `sites` are in optimised code, other than that of Go.
     pub is_optimised: bool,
+    /// The `.dwo` file that would have its functions and variables, if that is missing or out of date.
+    pub missing_split: Option<PathBuf>,
     /// The lines that have code.
     pub lines: BTreeSet<u64>,
     /// The sites of the wanted line.
@@ -64,7 +66,7 @@ impl Symbols {
             paths.extend(image.go.iter().flat_map(crate::go::GoTables::files).map(PathBuf::from));
             let Some(entries) = image.debug.as_ref().map(|debug| debug.entries()) else { continue };
             let roots = entries.unit_starts().into_iter().filter_map(|start| entries.root(start));
-            paths.extend(roots.flat_map(|root| files_of(&entries, &root)));
+            paths.extend(roots.flat_map(|root| files_of(&root)));
         }
         paths.iter().filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned())).collect()
     }
@@ -72,7 +74,7 @@ impl Symbols {
 
 fn add_unit(source: &Source<'_>, start: usize, wanted: Wanted<'_>, found: &mut BTreeMap<PathBuf, SourceFile>) {
     let Some(root) = source.entries.root(start) else { return };
-    let files = files_of(&source.entries, &root);
+    let files = files_of(&root);
     for path in files.iter().filter(|path| path.ends_with(wanted.file)).collect::<BTreeSet<_>>() {
         let rows = rows_of(&root);
         let is_of_file: Vec<bool> = files.iter().map(|file| file == path).collect();
@@ -80,6 +82,7 @@ fn add_unit(source: &Source<'_>, start: usize, wanted: Wanted<'_>, found: &mut B
         let Some(first) = rows.iter().find(|row| in_file(row.file)) else { continue };
         let file = found.entry(path.clone()).or_default();
         file.is_unit |= root.unit.name.is_some_and(|name| path.ends_with(normal(&name.to_string_lossy())));
+        file.missing_split = file.missing_split.take().or_else(|| source.entries.missing_split(start));
         let sample = source.symbols.positions(first.address.wrapping_add(source.bias)).swap_remove(0);
         file.sample = Frame { file: Some(path.to_string_lossy().into_owned()), ..sample };
         file.lines.extend(rows.iter().filter(|row| in_file(row.file) && row.line > 0).map(|row| row.line));
@@ -90,7 +93,7 @@ fn add_unit(source: &Source<'_>, start: usize, wanted: Wanted<'_>, found: &mut B
             if source.entries.inherited(code.entry, attribute).and_then(|(_, line)| line.udata_value())
                 == Some(wanted.line)
             {
-                addresses.extend(source.entries.ranges(code.entry).first().map(|range| range.start));
+                addresses.extend(code.entry.ranges().first().map(|range| range.start));
             }
         });
         let has_statement = own.iter().any(|row| row.is_statement);

@@ -72,12 +72,12 @@ impl Location {
 fn at_view<'a>(
     context: &Context<'_, 'a>,
     entry: &Entry<'a>,
-    views: usize,
+    views: &[u8],
 ) -> Option<(Range<u64>, gimli::Expression<Slice<'a>>)> {
-    let dwarf = &context.entries.dwarf;
-    let mut views = Slice::new(context.debug.location_lists(entry.unit.encoding()).get(views..)?, LittleEndian);
-    let list = dwarf.attr_locations_offset(&entry.unit, entry.value(gimli::DW_AT_location)?).ok()??;
-    let mut list = dwarf.raw_locations(&entry.unit, list).ok()?;
+    let unit = entry.unit_ref();
+    let mut views = Slice::new(views, LittleEndian);
+    let list = unit.attr_locations_offset(entry.value(gimli::DW_AT_location)?).ok()??;
+    let mut list = unit.raw_locations(list).ok()?;
     let mut base = entry.unit.low_pc;
     loop {
         let (code, expression) = match list.next().ok()?? {
@@ -88,9 +88,18 @@ fn at_view<'a>(
             Raw::AddressOrOffsetPair { begin, end, data } | Raw::OffsetPair { begin, end, data } => {
                 (base.wrapping_add(begin)..base.wrapping_add(end), data)
             }
+            Raw::BaseAddressx { addr } => {
+                base = unit.address(addr).ok()?;
+                continue;
+            }
+            Raw::StartxLength { begin, length, data } => {
+                let begin = unit.address(begin).ok()?;
+                (begin..begin.wrapping_add(length), data)
+            }
+            Raw::StartxEndx { begin, end, data } => (unit.address(begin).ok()?..unit.address(end).ok()?, data),
             Raw::StartEnd { begin, end, data } => (begin..end, data),
             Raw::StartLength { begin, length, data } => (begin..begin.wrapping_add(length), data),
-            _ => return None,
+            Raw::DefaultLocation { .. } => return None,
         };
         let first = (code.start, views.read_uleb128().ok()?);
         let end = (code.end, views.read_uleb128().ok()?);
@@ -123,16 +132,15 @@ fn piece(piece: &gimli::Piece<Slice<'_>>) -> Option<Piece> {
 impl Program {
     /// The expression that the attribute `name` of `entry` has at the point of `context`.
     pub(super) fn of<'a>(context: &Context<'_, 'a>, entry: &Entry<'a>, name: gimli::DwAt) -> Option<Self> {
-        let views = entry.value(gimli::DW_AT_GNU_locviews).and_then(|value| value.offset_value());
         let mut unfilled_slot = None;
-        let expression = if let (Some(views), Some(_)) = (views, context.view) {
+        let expression = if let (Some(views), Some(_)) = (entry.location_views(), context.view) {
             let (code, expression) = at_view(context, entry, views)?;
             if code.start == context.pc {
                 unfilled_slot = context.spills.iter().find(|spill| spill.end == code.end).map(|spill| spill.offset);
             }
             expression
         } else {
-            let mut all = context.entries.locations(entry, entry.value(name)?).into_iter();
+            let mut all = entry.locations(entry.value(name)?).into_iter();
             all.find(|(code, _)| code.as_ref().is_none_or(|code| code.contains(&context.pc)))?.1
         };
         let mut program = Self {
@@ -151,8 +159,11 @@ impl Program {
                     let base = Self::of(context, context.function.as_ref()?, gimli::DW_AT_frame_base)?;
                     program.frame_base = Some(Box::new(base));
                 }
-                Operation::AddressIndex { index } | Operation::ConstantIndex { index } => {
-                    program.addresses.insert(index.0, context.entries.dwarf.address(&entry.unit, index).ok()?);
+                Operation::ConstantIndex { index } => {
+                    program.addresses.insert(index.0, context.entries.indexed_constant(&entry.unit, index)?);
+                }
+                Operation::AddressIndex { index } => {
+                    program.addresses.insert(index.0, entry.unit_ref().address(index).ok()?);
                 }
                 Operation::Deref { base_type, .. }
                 | Operation::RegisterOffset { base_type, .. }

@@ -4,7 +4,7 @@ use super::location::Location;
 pub(in crate::names) use super::select::is_named;
 use super::select::{Resolve, compile};
 use super::{Absent, Context, Expression, Path};
-use crate::names::dwarf::{Entries, Entry};
+use crate::names::dwarf::Entry;
 use crate::names::lookup::{LookupError, is_called};
 use crate::names::{Module, Symbols, demangle, variables};
 use std::ops::Range;
@@ -38,14 +38,9 @@ impl Scope<'_> {
 }
 
 /// The scopes of `function`. Each comes before those inside it.
-pub(in crate::names) fn scopes_of<'a>(entries: &Entries<'a>, function: &Entry<'a>) -> Vec<Scope<'a>> {
-    let new = |entry: Entry<'a>, owner, outer| Scope {
-        ranges: entries.ranges(&entry),
-        entry,
-        owner,
-        outer,
-        variables: Vec::new(),
-    };
+pub(in crate::names) fn scopes_of<'a>(function: &Entry<'a>) -> Vec<Scope<'a>> {
+    let new =
+        |entry: Entry<'a>, owner, outer| Scope { ranges: entry.ranges(), entry, owner, outer, variables: Vec::new() };
     let mut scopes = vec![new(function.clone(), 0, 0)];
     let mut index = 0;
     while index < scopes.len() {
@@ -141,7 +136,7 @@ impl<'a> Viewpoint<'_, '_, 'a> {
     fn of_origin(&self, name: &str) -> Option<Entry<'a>> {
         let entries = self.context.entries;
         let origin = entries.reference(&self.scopes[self.owner?].entry, gimli::DW_AT_abstract_origin)?;
-        let mut all = scopes_of(entries, &origin).into_iter().flat_map(|scope| scope.variables);
+        let mut all = scopes_of(&origin).into_iter().flat_map(|scope| scope.variables);
         all.find(|variable| self.name_of(variable).as_deref() == Some(name))
     }
 

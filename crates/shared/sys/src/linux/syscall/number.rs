@@ -65,6 +65,7 @@ pub const FCNTL: usize = general::__NR_fcntl as usize;
 pub const FSYNC: usize = general::__NR_fsync as usize;
 pub const FDATASYNC: usize = general::__NR_fdatasync as usize;
 pub const LSEEK: usize = general::__NR_lseek as usize;
+pub const READV: usize = general::__NR_readv as usize;
 pub const TRUNCATE: usize = general::__NR_truncate as usize;
 pub const FTRUNCATE: usize = general::__NR_ftruncate as usize;
 pub const SETPGID: usize = general::__NR_setpgid as usize;
