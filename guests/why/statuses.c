@@ -184,6 +184,31 @@ OPAQUE static void endless(void)
         scratch[i] = 1;
 }
 
+OPAQUE static void overrun(void)
+{
+    volatile long *volatile block = malloc(40008);
+    block[5001] = -5; // overrun: stored
+    block = malloc(50000);
+}
+
+OPAQUE static void dangling(void)
+{
+    volatile long *volatile blocks[] = {malloc(40), malloc(40)};
+    free((void *)blocks[0]);
+    free((void *)blocks[1]); // dangling: freed
+    blocks[1][0] += 1; // dangling: stored
+    blocks[0] = malloc(40);
+    blocks[1] = malloc(40);
+}
+
+OPAQUE static double mix(double one, double other) { return one - 1.5 * other; } // formula: computed
+
+OPAQUE static void formula(void)
+{
+    volume[1417] = mix(volume[1], volume[2]) + mix(volume[2], volume[3]);
+    apply(sqrt);
+}
+
 int *ring[2];
 
 OPAQUE static void pass_on(int from) { ring[1 - from] = ring[from]; }
@@ -219,6 +244,9 @@ int main(int argc, char **argv)
     CASE(missing);
     CASE(replaced);
     CASE(endless);
+    CASE(overrun);
+    CASE(dangling);
+    CASE(formula);
     CASE(moved);
     CASE(far);
     return result();

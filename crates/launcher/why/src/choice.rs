@@ -94,6 +94,37 @@ impl Evidence<'_> {
         }
     }
 
+    /// The operand that has contributed most, if something is known to be wrong with a floating-point result. A wrong
+    /// formula gives values of which none stands out, so this only keeps the chain on its way.
+    pub(crate) fn guess(&self) -> Option<Choice> {
+        let values: Vec<f64> = self.operands.iter().map(|it| it.value()).collect();
+        let is_negative = self.symptom == Symptom::Negative;
+        let largest = |parts: &[f64]| {
+            let weight = |part: f64| if is_negative { -part } else { part.abs() };
+            usize::from(weight(parts[1]) > weight(parts[0]))
+        };
+        let of_factors = |[left, right]: [f64; 2], divides: bool| match (left < 0.0, right < 0.0) {
+            (one, other) if one != other && self.symptom != Symptom::Small => usize::from(other),
+            _ => {
+                let right = if divides { right.recip() } else { right };
+                usize::from((right.abs() > left.abs()) != (self.symptom == Symptom::Small))
+            }
+        };
+        let index = match (self.kind, &values[..]) {
+            _ if !self.result.is_float || self.symptom == Symptom::Unknown => return None,
+            (Kind::Sum, _) => largest(&values),
+            (Kind::Difference, &[left, right]) => largest(&[left, -right]),
+            (Kind::Product | Kind::Quotient, &[left, right]) => of_factors([left, right], self.kind == Kind::Quotient),
+            (Kind::Fused { negates, subtracts }, &[left, right, addend]) => {
+                let [product, addend] =
+                    [(left * right, negates), (addend, subtracts)].map(|it| if it.1 { -it.0 } else { it.0 });
+                if largest(&[product, addend]) == 1 { 2 } else { of_factors([left, right], false) }
+            }
+            _ => return None,
+        };
+        Some(Choice { index, rule: Rule::Guess })
+    }
+
     /// Programs gather errors in sums, unions and maxima. Each part that is not zero is then an error by itself.
     pub(crate) fn of_status(&self, values: &[f64]) -> Option<Choice> {
         let gathers = match (self.kind, values) {
@@ -217,6 +248,10 @@ impl Evidence<'_> {
             (Kind::Function(_), _) if value.abs() > 1.0 && self.result.value().is_infinite() => Symptom::Huge,
             (Kind::Function("sqrt"), _) => self.symptom,
             (_, Rule::Negative) => Symptom::Negative,
+            (_, Rule::Guess) if value < 0.0 && self.symptom == Symptom::Negative => Symptom::Negative,
+            (Kind::Quotient, Rule::Guess) if choice.index == 1 && self.symptom != Symptom::Small => Symptom::Small,
+            (_, Rule::Guess) if self.symptom == Symptom::Small && self.kind != Kind::Quotient => Symptom::Small,
+            (_, Rule::Guess) => Symptom::Large,
             (_, Rule::Extreme) if value.abs() < 1.0 => Symptom::Small,
             (_, Rule::Extreme) if self.symptom != Symptom::Huge => Symptom::Large,
             (_, Rule::Dominant | Rule::Larger | Rule::Added) => self.symptom_of_term(value),
@@ -263,6 +298,25 @@ mod tests {
             let evidence =
                 Evidence { kind, operands, result: number(&result), symptom, is_status: false, baseline: None };
             assert_eq!(evidence.choose().map(|it| it.index), expected, "{kind:?} {values:?}");
+        }
+    }
+
+    #[test]
+    fn a_guess_needs_a_symptom_and_takes_what_adds_most_to_it() {
+        let cases = [
+            (Kind::Sum, [-2.0, -0.8], Symptom::Negative, Some(0)),
+            (Kind::Sum, [60.0, 70.0], Symptom::Large, Some(1)),
+            (Kind::Sum, [60.0, 70.0], Symptom::Unknown, None),
+            (Kind::Difference, [1.0, 1.5], Symptom::Negative, Some(1)),
+            (Kind::Product, [124.0, -9.0], Symptom::Large, Some(1)),
+            (Kind::Product, [0.2, 0.5], Symptom::Small, Some(0)),
+            (Kind::Quotient, [2.0, 0.1], Symptom::Large, Some(1)),
+        ];
+        let number = |value: f64| Number::new(value.to_bits(), 8, true);
+        for (kind, values, symptom, expected) in cases {
+            let operands = &values.map(number);
+            let evidence = Evidence { kind, operands, result: number(1.0), symptom, is_status: false, baseline: None };
+            assert_eq!(evidence.guess().map(|it| it.index), expected, "{kind:?} {values:?}");
         }
     }
 

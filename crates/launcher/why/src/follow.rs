@@ -29,6 +29,8 @@ use rivals::Rival;
 
 /// A chain ends after this many changes of a variable in a row, as of a reference count. Copies don't count.
 const CHANGES_MAX: usize = 8;
+/// It also ends after this many guesses, each of which may have left the right way.
+const GUESSES_MAX: usize = 60;
 /// These two only bound the time of a search: the links, and the instructions that have handled the value.
 const LINKS_MAX: usize = 400;
 const WRITERS_MAX: usize = 4000;
@@ -197,6 +199,8 @@ struct Follower<'p, 'a> {
     stored_status: Option<usize>,
     /// See [`order::Source::is_guess`].
     is_guess: bool,
+    /// The number of choices although no operand stood out.
+    guesses: usize,
     /// Whether the value has changed since its last store outside the stack, and how often that was so in a row.
     has_changed: bool,
     changes: usize,
@@ -228,6 +232,7 @@ impl<'p, 'a> Follower<'p, 'a> {
             tail: Tail::default(),
             stored_status: None,
             is_guess: false,
+            guesses: 0,
             has_changed: false,
             changes: 0,
         }
@@ -241,7 +246,10 @@ impl<'p, 'a> Follower<'p, 'a> {
             next = match next {
                 Next::End(end) => break end,
                 Next::Value(..)
-                    if self.changes >= CHANGES_MAX || writers >= WRITERS_MAX || self.links.len() >= LINKS_MAX =>
+                    if self.changes >= CHANGES_MAX
+                        || self.guesses >= GUESSES_MAX
+                        || writers >= WRITERS_MAX
+                        || self.links.len() >= LINKS_MAX =>
                 {
                     break End::Limit;
                 }
@@ -253,7 +261,12 @@ impl<'p, 'a> Follower<'p, 'a> {
             writers += 1;
         };
         self.change_type(false, self.hint.is_float);
-        let end = self.without_fruitless_test(end);
+        let end = match self.without_fruitless_test(end) {
+            // A valid address is no cause, unless a bad access has gone through it.
+            End::Allocation if !is_pointer => End::Unknown,
+            End::Outside | End::Unwritten if self.guesses > 0 => End::Unknown,
+            end => end,
+        };
         let Self { links, crosses_threads, has_interference, hint, unwritten, rivals, .. } = self;
         Ok((RawChain { links, end, is_pointer, crosses_threads, has_interference, hint, unwritten }, rivals))
     }
@@ -350,14 +363,24 @@ impl<'p, 'a> Follower<'p, 'a> {
             return Ok(Next::End(End::Constant));
         }
         let read = RawLink::new(action, load.at, slot);
+        // Pointers are aligned, so the load has used a wrong address.
+        let is_misplaced =
+            self.hint.is_pointer && slot.size == 8 && !slot.start.is_multiple_of(4) && self.whole.is_none();
+        let base = load.accesses().into_iter().find(|it| it.slot == slot && it.base.is_gpr64()).map(|it| it.base);
+        if let Some(base) = base.filter(|_| is_misplaced && !self.past.layout.is_in_library(load.at.ip)) {
+            self.links.push(read);
+            return Ok(Next::value(load, Slot::of(base)));
+        }
         if self.past.layout.is_constant(slot.start) {
             // What matters about a table is how the program has chosen the entry.
             let access = load.accesses().into_iter().find(|access| access.slot.overlap(slot).is_some());
             let chooser = access.and_then(|it| [it.index, it.base].into_iter().find(|register| register.is_gpr()));
             self.links.push(read);
+            let number = self.number(load, slot)?;
+            let end = self.judged(End::Constant, number);
             self.change_type(false, false);
             self.hint.symptom = Symptom::Unknown;
-            return Ok(chooser.map_or(Next::End(End::Constant), |it| Next::Value(Box::new(*load), Slot::of(it))));
+            return Ok(chooser.map_or(Next::End(end), |it| Next::value(load, Slot::of(it))));
         }
         let writer = self.past.memory_writer(load, slot)?;
         if let Writer::Instruction(store, part) = writer {

@@ -126,6 +126,11 @@ impl Layout {
         self.mappings.get(index).filter(|mapping| mapping.range.contains(&address))
     }
 
+    /// The writable mappings without a file.
+    pub(crate) fn anonymous(&self) -> Vec<Range<u64>> {
+        self.mappings.iter().filter(|it| it.is_writable() && !it.is_file()).map(|it| it.range.clone()).collect()
+    }
+
     pub(crate) fn is_readable(&self, address: u64) -> bool {
         self.mapping(address).is_some_and(Mapping::is_readable)
     }

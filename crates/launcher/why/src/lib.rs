@@ -8,6 +8,7 @@ mod callees;
 mod cause;
 mod choice;
 mod condition;
+mod corruption;
 mod decision;
 mod exception;
 mod failed_call;
@@ -264,7 +265,17 @@ fn examine<'a>(
     if start.failure != Failure::Exit || !is_interpreted {
         notes.extend(namer.symbols().advice().into_iter().filter(|note| modules.iter().any(|it| note.starts_with(it))));
     }
+    notes.extend(advice_on_allocator(language, start.failure, &chains));
     Ok(Explanation { arguments, language, failure: start.failure, site, exception: exit.exception, chains, notes })
+}
+
+/// Python keeps small objects in pools of its own, whose blocks relive does not know.
+fn advice_on_allocator(language: Option<Language>, failure: Failure, chains: &[Chain]) -> Option<String> {
+    let is_open = chains.iter().all(|chain| chain.end != End::Freed);
+    let is_bad_address = matches!(failure, Failure::BadAccess { .. } | Failure::BadJump { .. });
+    let advice =
+        "Python's own allocator hides where small objects were freed; unless you have, record with PYTHONMALLOC=malloc";
+    (language == Some(Language::Python) && is_bad_address && is_open).then(|| advice.to_owned())
 }
 
 /// What has failed at the step `last`, and which value to follow. `entry` is an address in the program.

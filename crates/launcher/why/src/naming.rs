@@ -4,7 +4,7 @@ use super::follow::{RawChain, RawLink, RawOperation};
 use super::layout::Layout;
 use super::number::{Number, float_type};
 use super::past::{Past, word};
-use super::report::{Action, Chain, Computation, Link, Operand, Site};
+use super::report::{Action, Chain, Computation, End, Link, Operand, Site};
 use relive_analyses::logical::Reader;
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::Step;
@@ -286,7 +286,16 @@ impl<'a> Namer<'a> {
                 .map(|bits| self.text(bits, scalar.as_ref(), link.size, raw.is_pointer && link.computation.is_none()));
             links.push(Link { value, ..link });
         }
-        Ok(Chain { links, received, end: raw.end, unwritten: raw.unwritten.map(|slot| (slot, raw.hint)) })
+        // An interpreter's constants are those of its own bookkeeping, such as its allocator's.
+        let is_of_runtime = past.layout.language().is_some_and(Language::is_interpreted)
+            && links
+                .last()
+                .and_then(|link| link.site.stack.first())
+                .is_some_and(|frame| frame.is_standard || frames::is_system_module(frame))
+            && links.last().is_some_and(|link| link.call.is_none());
+        let is_plain = matches!(raw.end, End::Constant | End::Initial | End::Outside);
+        let end = if is_of_runtime && is_plain { End::Unknown } else { raw.end };
+        Ok(Chain { links, received, end, unwritten: raw.unwritten.map(|slot| (slot, raw.hint)) })
     }
 
     fn computation(&self, raw: &RawOperation) -> Computation {

@@ -34,6 +34,11 @@ impl Number {
         }
     }
 
+    /// Whether it is an integer that no ordinary size or count is. -1 is mostly a mark.
+    pub(crate) fn is_odd_integer(self) -> bool {
+        !self.is_float && !(-1.0..HUGE).contains(&self.value())
+    }
+
     /// Whether it is so far out of scale that any large part of it is wrong too.
     pub(crate) fn is_outlier(self, symptom: Symptom) -> bool {
         symptom == Symptom::Huge || self.is_float && (self.value().is_nan() || self.value().abs() >= HUGE)

@@ -1,7 +1,7 @@
 //! The order in which a chain chooses between data and control, and between the parts of an address. It reads nothing
 //! from the process. `choice` has the order among the operands of arithmetic, and `docs/internals/why.md` the reasons.
 
-use super::report::End;
+use super::report::{End, Rule};
 
 /// What an instruction has done to the followed value. If it has made the value from other values, the chain goes to those.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,24 +33,36 @@ pub(crate) fn way(is_status: bool, write: Write) -> Way {
     }
 }
 
+/// Whether a choice by `rule` says nothing about its operand. `None` if the operand is as suspect as the result was.
+pub(crate) fn is_guess(rule: Rule, is_float: bool) -> Option<bool> {
+    match rule {
+        Rule::Only | Rule::Variable if is_float => None,
+        Rule::Selected | Rule::Latest => None,
+        Rule::Larger | Rule::Updated | Rule::Guess => Some(true),
+        Rule::NotFinite | Rule::NotZero | Rule::Zero | Rule::Negative | Rule::Origin => Some(false),
+        // Sizes and counts differ widely in a correct program.
+        Rule::Only | Rule::Variable | Rule::Dominant | Rule::Extreme | Rule::Added => Some(!is_float),
+    }
+}
+
 /// What is known about the constant or initial value at the end of a chain.
 #[derive(Clone, Copy, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct Source {
     /// It is 0, 1 or -1, and a loop has counted on from it.
     pub(crate) starts_count: bool,
-    /// It is a status for which no test was found, and which has never been in a variable outside the stack.
-    pub(crate) is_bare_status: bool,
-    /// The last choice of an operand was only of the larger one, or of a running total.
+    /// It has never been in a variable outside the stack, and is a status without a test, or a literal of a formula.
+    pub(crate) is_bare: bool,
+    /// The last choice of an operand [was a guess](is_guess), or one was made although none stood out.
     pub(crate) is_guess: bool,
-    /// It is a NaN, or far out of scale.
+    /// It is a NaN, far out of scale, or a negative integer.
     pub(crate) is_outlier: bool,
 }
 
 impl Source {
     /// Whether it is the bad value, and not only something from which that was made.
     pub(crate) fn explains(self) -> bool {
-        self.is_outlier || !(self.starts_count || self.is_bare_status || self.is_guess)
+        self.is_outlier || !(self.starts_count || self.is_bare || self.is_guess)
     }
 }
 
@@ -141,7 +153,7 @@ mod tests {
         let cases = [
             ("volume[i] = 0", plain, true),
             ("for (i = 0; ; i++)", Source { starts_count: true, ..plain }, false),
-            ("return -1", Source { is_bare_status: true, ..plain }, false),
+            ("return -1", Source { is_bare: true, ..plain }, false),
             ("u[i] = 1.0, which has exploded", Source { is_guess: true, ..plain }, false),
             ("u[i] = 9e30", Source { is_guess: true, is_outlier: true, ..plain }, true),
         ];

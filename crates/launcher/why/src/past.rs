@@ -266,6 +266,13 @@ impl<'a> Past<'a> {
         Ok(Writer::Nothing)
     }
 
+    /// The last call of the allocator before `step` that has written `slot`.
+    pub(crate) fn allocator_write(&mut self, step: &Step, slot: Slot) -> Result<Option<Step>, EngineError> {
+        let sought = Sought { writes: Some(slot.range()), ..Sought::default() };
+        let Some(hit) = self.inspector.last_hit(&sought, step.at)? else { return Ok(None) };
+        Ok(self.step_before(hit.stop.thread, hit.stop.at)?.filter(|it| self.layout.heap_function(it.at.ip).is_some()))
+    }
+
     /// Whether the thread of `step` has begun, or has had an event, since the moment `since`.
     pub(crate) fn has_synchronised(&mut self, step: &Step, since: Moment) -> Result<bool, EngineError> {
         self.inspector.go_to(since)?;

@@ -238,6 +238,8 @@ pub enum Rule {
     Latest,
     /// It gives the result its sign.
     Negative,
+    /// No operand stands out, and this one has contributed most to what is wrong with the result.
+    Guess,
     /// It is a running total, which has the larger part of this round's change.
     Updated,
     /// It is what this round has added to a running total.

@@ -6,7 +6,7 @@ use super::number::Hint;
 use super::past::{HeapCall, Past, Writer};
 use super::report::{Action, End, Failure};
 use super::trap::{self, Trapped};
-use super::{condition, fatal_call, order, position};
+use super::{condition, corruption, fatal_call, order, position};
 use iced_x86::{Mnemonic, Register};
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::Step;
@@ -48,6 +48,8 @@ pub(crate) enum Suspect {
     Freed(HeapCall),
     /// The headers around a block.
     Headers(Slot),
+    /// Any damage to the heap.
+    Heap,
 }
 
 /// Examines a fatal signal. `step` is the last of its thread, and `crash` has the registers at the signal.
@@ -244,7 +246,7 @@ pub(crate) fn in_handler(past: &mut Past<'_>, last: &Step) -> Result<Option<Star
 fn in_allocator(past: &mut Past<'_>, step: &Step, function: HeapFunction) -> Result<Start, EngineError> {
     let address = step.get(Register::RDI);
     if !matches!(function, HeapFunction::Free | HeapFunction::Realloc) || address == 0 {
-        return Ok(Start { failure: Failure::CorruptHeap, step: *step, suspect: Suspect::Nothing });
+        return Ok(Start { failure: Failure::CorruptHeap, step: *step, suspect: Suspect::Heap });
     }
     // The call may have begun one instruction earlier.
     let caller = Moment { ip: 0, ..step.at };
@@ -288,7 +290,8 @@ pub(crate) fn chains(past: &mut Past<'_>, namer: &Namer<'_>, start: &Start) -> R
         }
         Suspect::Stored(slot) => position::stored(past, step, slot)?,
         Suspect::Freed(call) => vec![freed(past, &call)?],
-        Suspect::Headers(block) => return overwritten_header(past, step, block),
+        Suspect::Headers(block) => return corruption::around(past, step, block),
+        Suspect::Heap => return corruption::anywhere(past, step),
     };
     if past.inspector.is_late() {
         return Ok(chains);
@@ -324,16 +327,4 @@ fn address(
         add_release(past, &mut chain, step.at)?;
     }
     Ok(chain)
-}
-
-/// Follows glibc's header of `block` or of the next block, if the program has written it.
-fn overwritten_header(past: &mut Past<'_>, step: &Step, block: Slot) -> Result<Vec<RawChain>, EngineError> {
-    let chunk_bytes = (block.size + 8).next_multiple_of(16).max(32);
-    for address in [block.start - 8, block.start - 8 + chunk_bytes] {
-        let header = Slot::memory(address, 8);
-        if let Writer::Instruction(..) = past.memory_writer(step, header)? {
-            return Ok(vec![follow(past, step, header, Hint::NONE)?]);
-        }
-    }
-    Ok(Vec::new())
 }

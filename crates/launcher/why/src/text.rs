@@ -224,7 +224,12 @@ fn stack(site: &Site) -> Vec<String> {
     let mut lines: Vec<String> =
         callees(site).skip(1).map(|it| format!("    through {}", frames::describe(it))).collect();
     let callers = site.stack.iter().skip_while(|&frame| *frame != site.place).skip(1);
-    let callers: Vec<String> = callers.filter(|it| is_shown(it)).map(frames::describe).collect();
+    // A failure inside a runtime has only its frames.
+    let has_own = site.stack.iter().any(is_shown);
+    let callers: Vec<String> = callers
+        .filter(|it| is_shown(it) || !has_own && it.is_standard && it.line.is_some())
+        .map(frames::describe)
+        .collect();
     for same in callers.chunk_by(|one, next| one == next) {
         let times = if same.len() > 1 { format!(", {} times", same.len()) } else { String::new() };
         lines.push(format!("    called from {}{times}", same[0]));

@@ -3,7 +3,7 @@
 use super::WhyError;
 use super::follow::{RawLink, follow};
 use super::naming::Namer;
-use super::number::{Hint, float_type};
+use super::number::{Hint, Number, Symptom, float_type};
 use super::past::Past;
 use super::report::{Action, Chain};
 use iced_x86::Register::{self, R8, R9, R10, R11, R12, R13, R14, R15, RAX, RBP, RBX, RCX, RDI, RDX, RSI, RSP};
@@ -116,11 +116,14 @@ fn of_slot(
 ) -> Result<Chain, WhyError> {
     let is = |kind| scalar.as_ref().is_some_and(|scalar| scalar.kind == kind);
     let value = past.value(step, slot)?;
+    let is_negative =
+        is(ScalarKind::Float) && value.is_some_and(|bits| Number::new(bits, slot.size, true).value() < 0.0);
+    let symptom = if is_negative { Symptom::Negative } else { Symptom::Unknown };
     let mut raw = follow(
         past,
         step,
         slot,
-        Hint { is_pointer: is(ScalarKind::Pointer), is_float: is(ScalarKind::Float), ..Hint::NONE },
+        Hint { is_pointer: is(ScalarKind::Pointer), is_float: is(ScalarKind::Float), symptom, ..Hint::NONE },
     )?;
     raw.links.retain(|link| link.at != step.at);
     if let Some(store) = raw.links.first_mut().filter(|link| link.action == Action::Stored) {

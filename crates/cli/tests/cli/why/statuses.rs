@@ -114,3 +114,15 @@ fn frames_without_lines_are_shown() {
     let text = site.run("relive why T").expect_code(FOUND).text();
     assert!(text.contains("in enter() runtime.so+") && text.contains("through work() a.out+"), "{text}");
 }
+
+#[test(full)]
+fn a_failure_of_malloc_leads_to_the_damage() {
+    let site = built("why/statuses.c", "-g -O1");
+    expect_case(&site, "overrun", "constant");
+    expect_case(&site, "dangling", "freed");
+}
+
+#[test(full)]
+fn a_wrong_formula_lies_on_the_chain_but_its_literal_is_no_cause() {
+    expect_case(&built("why/statuses.c", "-g -O1"), "formula", "unknown");
+}

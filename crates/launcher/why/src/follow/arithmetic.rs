@@ -3,7 +3,7 @@
 use super::{Follower, Next, RawLink, Tail};
 use crate::callees::call_of_libm;
 use crate::choice::{Choice, Evidence};
-use crate::number::{DOMINANCE, Hint, Number};
+use crate::number::{DOMINANCE, Hint, Number, Symptom};
 use crate::past::Writer;
 use crate::report::{Action, End, Rule};
 use crate::{go, order};
@@ -233,10 +233,8 @@ impl Follower<'_, '_> {
             is_status: evidence.passes_status(choice),
             symptom: evidence.symptom_of(choice),
         };
-        match choice.rule {
-            Rule::Only | Rule::Variable | Rule::Selected => {}
-            rule => self.is_guess = matches!(rule, Rule::Larger | Rule::Updated),
-        }
+        self.guesses += usize::from(choice.rule == Rule::Guess);
+        self.is_guess = order::is_guess(choice.rule, self.hint.is_float).unwrap_or(self.is_guess);
         if !self.hint.is_status {
             self.tail = Tail::default();
         }
@@ -274,7 +272,10 @@ impl Follower<'_, '_> {
                 let [left, right] = [self.made_at(step, inputs[0])?, self.made_at(step, inputs[1])?];
                 left.zip(right).map(|(left, right)| Choice { index: usize::from(right > left), rule: Rule::Latest })
             }
-            _ => choice,
+            [] => choice,
+            // A value that is only just beyond its limit gives no direction.
+            _ if self.last_operation == 0 && matches!(evidence.symptom, Symptom::Large | Symptom::Small) => choice,
+            _ => choice.or_else(|| evidence.guess()),
         })
     }
 

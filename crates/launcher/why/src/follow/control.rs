@@ -93,13 +93,14 @@ impl Follower<'_, '_> {
 
     /// `end`, unless the constant or initial `number` explains nothing.
     pub(super) fn judged(&self, end: End, number: Option<Number>) -> End {
+        let is_of_formula = self.last_operation > 0 && number.is_some_and(|it| it.is_float && it.value() != 0.0);
         let source = Source {
             starts_count: self.tail.is_counted
                 && !self.hint.is_pointer
                 && number.is_some_and(|it| it.value().abs() <= 1.0),
-            is_bare_status: end == End::Constant && self.hint.is_status && !self.tail.is_stored,
-            is_guess: self.is_guess,
-            is_outlier: number.is_some_and(|it| it.is_outlier(Symptom::Unknown)),
+            is_bare: end == End::Constant && !self.tail.is_stored && (self.hint.is_status || is_of_formula),
+            is_guess: self.is_guess || self.guesses > 0,
+            is_outlier: number.is_some_and(|it| it.is_outlier(Symptom::Unknown) || it.is_odd_integer()),
         };
         if source.explains() { end } else { End::Unknown }
     }

@@ -1,6 +1,6 @@
 //! The lines of one chain.
 
-use super::{Detail, sentence, source};
+use super::{Detail, is_shown, sentence, source};
 use crate::{Action, Cause, Chain, End, Finding, Link, Rule, Site};
 use relive_debuginfo::frames;
 use std::ptr;
@@ -8,6 +8,10 @@ use std::ptr;
 /// The full text has at most this many links of a chain with arithmetic, and this many operations of a line in a row.
 const LINKS_MAX: usize = 30;
 const OPERATIONS_MAX: usize = 2;
+/// The event at which a chain ends is shown with this many callers.
+const CALLERS_MAX: usize = 3;
+/// Generic types have names of any length.
+const NAME_CHARACTERS_MAX: usize = 80;
 
 fn counted(count: u64, thing: &str) -> String {
     format!("{count} {thing}{}", if count == 1 { "" } else { "s" })
@@ -17,6 +21,12 @@ fn link_text(link: &Link) -> String {
     let size = counted(link.size, "byte");
     let value = link.value.as_ref().unwrap_or(&size);
     let place = link.variable.clone().or(link.address.map(|address| format!("{address:#x}"))).unwrap_or_default();
+    let place = match place.rsplit_once('>') {
+        Some((whole, member)) if place.len() > NAME_CHARACTERS_MAX => {
+            format!("{}<…>{member}", whole.split('<').next().unwrap_or(whole))
+        }
+        _ => place,
+    };
     let function = link.mpi_function.unwrap_or_default();
     let what = match link.action {
         Action::Held if link.value.is_none() => {
@@ -184,6 +194,8 @@ fn describe_choice(cause: &Cause, link: &Link, lines: &mut Vec<String>) {
             Rule::Larger => "the larger term",
             Rule::Extreme => "the most extreme",
             Rule::Origin => "because it found no origin for the other factor",
+            Rule::Guess => "although none stands out",
+            Rule::Zero if index == 1 && computation.expression.contains(" / ") => "the divisor",
             Rule::Zero => "the zero",
             Rule::NotZero => "the first that is not zero",
             Rule::Latest => "which was written last",
@@ -201,17 +213,45 @@ fn describe_choice(cause: &Cause, link: &Link, lines: &mut Vec<String>) {
     }
 }
 
-/// The caller of a store in the very line that has failed later. Only the callers tell those two apart.
-fn other_caller(cause: &Cause, link: &Link) -> Option<String> {
-    let Finding::Explained(explanation) = &cause.finding else { return None };
-    let sites = [&link.site, &explanation.site];
-    let [line, failed_line] = sites.map(|site| frames::short_location(&site.place));
-    let [caller, failed_caller] =
-        sites.map(|site| site.stack.iter().skip_while(|&frame| *frame != site.place).nth(1).map(frames::describe));
-    if link.action != Action::Stored || line != failed_line || caller == failed_caller {
-        return None;
+/// The callers of a link that matter. A function that frees or stores serves many callers, of which one is at fault.
+fn callers(cause: &Cause, chain: &Chain, link: &Link) -> Vec<String> {
+    let all = |site: &Site| -> Vec<String> {
+        let outer = site.stack.iter().skip_while(|&frame| *frame != site.place).skip(1);
+        outer.filter(|it| is_shown(it)).map(frames::describe).collect()
+    };
+    let last_store = chain.links.iter().rfind(|it| it.action == Action::Stored && !it.is_local);
+    let is_origin = last_store.is_some_and(|it| ptr::eq(it, link)) && chain.end != End::Unknown;
+    let count = match &cause.finding {
+        _ if matches!(link.action, Action::Freed | Action::Closed) || is_origin => CALLERS_MAX,
+        // Only the callers tell a store from the failure in the same line.
+        Finding::Explained(it) if link.action == Action::Stored && is_same_line(&link.site, &it.site) => {
+            usize::from(all(&link.site).first() != all(&it.site).first())
+        }
+        _ => 0,
+    };
+    all(&link.site).into_iter().take(count).map(|caller| format!("    called from {caller}")).collect()
+}
+
+/// The line for the `links` that row `index` stands for. It names the source lines that no other row has.
+fn gap(links: &[&Link], rows: &[Option<&Link>], index: usize) -> String {
+    let position = |index: usize| {
+        let row = (*rows.get(index)?)?;
+        links.iter().position(|link| ptr::eq(*link, row))
+    };
+    let start = index.checked_sub(1).and_then(position).unwrap_or(0);
+    let between = links.get(start..position(index + 1).unwrap_or(links.len())).unwrap_or_default();
+    let mut places: Vec<String> = Vec::new();
+    for link in between {
+        let place = frames::short_location(&link.site.place);
+        if !places.contains(&place) && rows.iter().flatten().all(|it| frames::short_location(&it.site.place) != place) {
+            places.push(place);
+        }
     }
-    Some(format!("    called from {}", caller?))
+    if places.is_empty() {
+        "  ... (--json has the links between)".to_owned()
+    } else {
+        format!("  ... through {}", places.join(", "))
+    }
 }
 
 pub(super) fn describe(cause: &Cause, chain: &Chain, detail: Detail, compact_links: usize, lines: &mut Vec<String>) {
@@ -232,11 +272,11 @@ pub(super) fn describe(cause: &Cause, chain: &Chain, detail: Detail, compact_lin
             links.remove(links.iter().rposition(|link| !is_of_heap(link)).unwrap_or(0));
             left_out += 1;
         }
-        links.into_iter().map(Some).collect()
+        links.iter().copied().map(Some).collect()
     };
     for (index, row) in rows.iter().enumerate() {
         let Some(link) = row else {
-            lines.push("  ... (--json has the links between)".to_owned());
+            lines.push(gap(if detail == Detail::Full { &links } else { &[] }, &rows, index));
             continue;
         };
         let is_of_parent = link.site.process != cause.process.number && link.site.rank.is_none();
@@ -247,8 +287,8 @@ pub(super) fn describe(cause: &Cause, chain: &Chain, detail: Detail, compact_lin
             let earlier = rows.get(index + 1).copied().flatten().filter(|it| it.action != Action::Skipped);
             if !earlier.is_some_and(|earlier| is_same_line(&earlier.site, &link.site)) {
                 lines.extend(source(&link.site));
-                lines.extend(other_caller(cause, link));
             }
+            lines.extend(callers(cause, chain, link));
             lines.extend(moves.iter().filter(|it| ptr::eq(it.0, *link)).map(|it| it.1.clone()));
             if link.races {
                 lines.push(format!(
@@ -272,7 +312,18 @@ fn ending(chain: &Chain) -> &'static str {
         End::Unknown => "The cause is unknown: that value does not explain the failure.",
         End::Closed => "The descriptor was used after it had been closed.",
         End::Outside if chain.links.last().is_some_and(|it| it.call.is_some()) => "The value reports that failure.",
+        End::Constant
+            if chain
+                .links
+                .last()
+                .is_some_and(|it| it.action == Action::Stored && it.value.as_deref() == Some("0.0")) =>
+        {
+            "The value is a constant there. If that line only clears the memory, a later store is missing."
+        }
         End::Constant => "The value is a constant there.",
+        End::Computed if chain.links.last().is_some_and(|it| it.computation.is_some()) => {
+            "No operand stands out there, so the cause is unknown."
+        }
         End::Computed => "The value was computed there from several inputs, or by a library.",
         End::Outside => "The value came from the kernel, or from a function that relive intercepts.",
         End::Initial => "That is its initial value: nothing had written that memory since the process started.",
