@@ -186,7 +186,7 @@ OPAQUE static void endless(void)
 
 OPAQUE static void overrun(void)
 {
-    volatile long *volatile block = malloc(40008);
+    volatile long *volatile block = malloc(40008); // overrun: allocated
     block[5001] = -5; // overrun: stored
     block = malloc(50000);
 }
@@ -199,6 +199,27 @@ OPAQUE static void dangling(void)
     blocks[1][0] += 1; // dangling: stored
     blocks[0] = malloc(40);
     blocks[1] = malloc(40);
+}
+
+struct shared { int *value; long references, rest[4]; } *owner;
+
+OPAQUE static void retain(struct shared *it) { it->references = 1; } // counted: stored
+
+OPAQUE static void release(struct shared *it)
+{
+    if (--it->references == 0)
+        free(it); // counted: freed
+}
+
+OPAQUE static void counted(void)
+{
+    owner = malloc(sizeof *owner);
+    *owner = (struct shared){&errors, 1};
+    retain(owner);
+    release(owner);
+    void *volatile tenant = malloc(sizeof *owner);
+    free(tenant);
+    cells = *owner->value;
 }
 
 OPAQUE static double mix(double one, double other) { return one - 1.5 * other; } // formula: computed
@@ -247,6 +268,7 @@ int main(int argc, char **argv)
     CASE(overrun);
     CASE(dangling);
     CASE(formula);
+    CASE(counted);
     CASE(moved);
     CASE(far);
     return result();

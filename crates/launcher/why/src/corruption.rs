@@ -1,9 +1,10 @@
 //! Finds the word of glibc's heap that a program has overwritten, after the allocator has failed on it.
 
-use super::follow::{RawChain, follow, freed};
+use super::follow::{RawChain, RawLink, follow, freed};
 use super::number::Hint;
 use super::past::{HeapCall, Past, Writer, word};
-use super::report::End;
+use super::report::{Action, End, Subject};
+use iced_x86::Register;
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::Step;
 use relive_checkpoints::operands::Slot;
@@ -74,12 +75,42 @@ fn if_overwritten(past: &mut Past<'_>, step: &Step, slot: Slot) -> Result<Option
     }
 }
 
+/// If the program has written the header at `address`: that store, the block that it has overrun, and the chains of
+/// the block's size and of the store's address. One of those two is wrong, while the stored bytes say nothing.
+fn of_header(past: &mut Past<'_>, step: &Step, address: u64) -> Result<Option<Vec<RawChain>>, EngineError> {
+    /// A block ends less than this far before the next header.
+    const SLACK_BYTES: u64 = 24;
+    let header = Slot::memory(address, 8);
+    let Writer::Instruction(store, part) = past.memory_writer(step, header)? else { return Ok(None) };
+    let block = past.heap_call(address - SLACK_BYTES, store.at, 0)?.filter(|call| !call.frees());
+    let Some(block) = block else { return Ok(Some(vec![follow(past, step, header, Hint::NONE)?])) };
+    let links =
+        vec![RawLink::new(Action::Stored, store.at, part), RawLink::new(Action::Allocated, block.at, block.block)];
+    let mut chains = vec![RawChain::new(links, End::Overrun)];
+    let call = past.inspector.go_to(block.at)?;
+    let size = [Register::RDI, Register::RSI].into_iter().find(|&it| call.get(it) == block.block.size);
+    let access = store.accesses().into_iter().find(|it| it.writes && it.base.is_gpr64());
+    let offset = access
+        .map(|it| if it.index.is_gpr64() && past.layout.is_readable(store.get(it.base)) { it.index } else { it.base });
+    for (step, register) in [(call, size), (store, offset)] {
+        let Some(register) = register else { continue };
+        let mut chain = follow(past, &step, Slot::of(register), Hint::NONE)?;
+        // Nothing says which of the two is wrong.
+        if matches!(chain.end, End::Constant | End::Outside | End::Initial) {
+            chain.end = End::Unknown;
+        }
+        chain.subject = Some(if step.at == call.at { Subject::Size } else { Subject::Address });
+        chains.push(chain);
+    }
+    Ok(Some(chains))
+}
+
 /// Follows glibc's header of `block` or of the next block, if the program has written it.
 pub(crate) fn around(past: &mut Past<'_>, step: &Step, block: Slot) -> Result<Vec<RawChain>, EngineError> {
     let chunk_bytes = (block.size + 8).next_multiple_of(16).max(CHUNK_BYTES_MIN);
     for address in [block.start - 8, block.start - 8 + chunk_bytes] {
-        if let Some(chain) = if_overwritten(past, step, Slot::memory(address, 8))? {
-            return Ok(vec![chain]);
+        if let Some(chains) = of_header(past, step, address)? {
+            return Ok(chains);
         }
     }
     anywhere(past, step)
@@ -102,8 +133,8 @@ pub(crate) fn anywhere(past: &mut Past<'_>, step: &Step) -> Result<Vec<RawChain>
     }
     let Some(heap) = heap else { return Ok(Vec::new()) };
     for address in heap.bad_sizes() {
-        if let Some(chain) = if_overwritten(past, step, Slot::memory(address, 8))? {
-            return Ok(vec![chain]);
+        if let Some(chains) = of_header(past, step, address)? {
+            return Ok(chains);
         }
     }
     for link in heap.bad_links() {

@@ -11,12 +11,12 @@ use super::failed_call;
 use super::number::{Hint, Number, Symptom};
 use super::order::{self, Met, Worth};
 use super::past::{Counts, HeapCall, Past, Writer};
-use super::report::{Action, End, FailedCall};
+use super::report::{Action, End, FailedCall, Subject};
 use super::trap::Trapped;
 pub(crate) use arithmetic::RawOperation;
 use arithmetic::Write;
 use control::Tail;
-pub(crate) use heap::{add_release, freed, stale_pointer};
+pub(crate) use heap::{add_release, freed, reference_count, stale_pointer};
 use iced_x86::{Mnemonic, Register};
 use loops::Loops;
 use relive_checkpoints::EngineError;
@@ -55,6 +55,7 @@ pub(crate) struct RawLink {
 /// A chain without names.
 #[derive(Clone, Debug)]
 pub(crate) struct RawChain {
+    pub(crate) subject: Option<Subject>,
     pub(crate) links: Vec<RawLink>,
     pub(crate) end: End,
     /// The value at its start is used as an address.
@@ -72,6 +73,7 @@ pub(crate) struct RawChain {
 impl RawChain {
     pub(crate) fn new(links: Vec<RawLink>, end: End) -> Self {
         Self {
+            subject: None,
             links,
             end,
             is_pointer: false,
@@ -268,7 +270,10 @@ impl<'p, 'a> Follower<'p, 'a> {
             end => end,
         };
         let Self { links, crosses_threads, has_interference, hint, unwritten, rivals, .. } = self;
-        Ok((RawChain { links, end, is_pointer, crosses_threads, has_interference, hint, unwritten }, rivals))
+        Ok((
+            RawChain { subject: None, links, end, is_pointer, crosses_threads, has_interference, hint, unwritten },
+            rivals,
+        ))
     }
 
     /// Notes whether an operation has given a floating-point number, and whether it has taken one.

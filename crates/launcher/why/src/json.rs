@@ -105,7 +105,7 @@ fn chain(cause: &Cause, chain: &Chain) -> Value {
         all
     };
     let links: Value = chain.links.iter().map(with_computation).collect();
-    json!({ "links": links, "end": chain.end, "command": cause.command_after(chain) })
+    json!({ "subject": chain.subject, "links": links, "end": chain.end, "command": cause.command_after(chain) })
 }
 
 fn computation(cause: &Cause, site: &Site, computation: &Computation) -> Value {

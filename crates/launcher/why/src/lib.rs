@@ -54,7 +54,7 @@ use relive_store::failure::FailedProcess;
 use relive_trace::control::debugger::Moment;
 use relive_trace::layout::fatal::is_crash_signal;
 pub use report::{Action, Chain, Computation, End, Explanation, FailedCall, Failure, Link, Operand, Received, Rule};
-pub use report::{Site, Trap};
+pub use report::{Site, Subject, Trap};
 pub use sent::{Sent, follow_sent, outstanding};
 use std::cell::RefCell;
 use std::time::Instant;
@@ -265,17 +265,23 @@ fn examine<'a>(
     if start.failure != Failure::Exit || !is_interpreted {
         notes.extend(namer.symbols().advice().into_iter().filter(|note| modules.iter().any(|it| note.starts_with(it))));
     }
-    notes.extend(advice_on_allocator(language, start.failure, &chains));
+    notes.extend(advice_on_allocator(replayer, language, start.failure, &chains));
     Ok(Explanation { arguments, language, failure: start.failure, site, exception: exit.exception, chains, notes })
 }
 
 /// Python keeps small objects in pools of its own, whose blocks relive does not know.
-fn advice_on_allocator(language: Option<Language>, failure: Failure, chains: &[Chain]) -> Option<String> {
+fn advice_on_allocator(
+    replayer: &Replayer,
+    language: Option<Language>,
+    failure: Failure,
+    chains: &[Chain],
+) -> Option<String> {
     let is_open = chains.iter().all(|chain| chain.end != End::Freed);
     let is_bad_address = matches!(failure, Failure::BadAccess { .. } | Failure::BadJump { .. });
-    let advice =
-        "Python's own allocator hides where small objects were freed; unless you have, record with PYTHONMALLOC=malloc";
-    (language == Some(Language::Python) && is_bad_address && is_open).then(|| advice.to_owned())
+    let advice = "Python's own allocator hides where small objects were freed; record with PYTHONMALLOC=malloc";
+    let environment = &replayer.recording().manifest.environment;
+    let is_set = environment.iter().any(|(name, value)| name.0 == "PYTHONMALLOC" && value.0 == "malloc");
+    (language == Some(Language::Python) && is_bad_address && is_open && !is_set).then(|| advice.to_owned())
 }
 
 /// What has failed at the step `last`, and which value to follow. `entry` is an address in the program.

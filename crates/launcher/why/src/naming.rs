@@ -265,6 +265,10 @@ impl<'a> Namer<'a> {
                 share(read, store);
             }
         }
+        if let Some(store) = visited.first_mut().filter(|_| raw.end == End::Overrun) {
+            // These are the bytes before the store.
+            store.contents.clear();
+        }
         let received = match raw.links.last().zip(visited.last()) {
             Some((&RawLink { at, slot, after: Some(after), .. }, last)) if past.inspector.is_of_rank() => {
                 Some(super::Received {
@@ -295,7 +299,7 @@ impl<'a> Namer<'a> {
             && links.last().is_some_and(|link| link.call.is_none());
         let is_plain = matches!(raw.end, End::Constant | End::Initial | End::Outside);
         let end = if is_of_runtime && is_plain { End::Unknown } else { raw.end };
-        Ok(Chain { links, received, end, unwritten: raw.unwritten.map(|slot| (slot, raw.hint)) })
+        Ok(Chain { subject: raw.subject, links, received, end, unwritten: raw.unwritten.map(|slot| (slot, raw.hint)) })
     }
 
     fn computation(&self, raw: &RawOperation) -> Computation {

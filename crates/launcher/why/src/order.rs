@@ -95,7 +95,7 @@ pub(crate) fn worth(end: End, met: Met) -> Worth {
         End::Computed if !met.operands => Worth::Nothing,
         End::Outside if !met.event => Worth::Nothing,
         End::Constant | End::Outside if met.event => Worth::Origin,
-        End::Freed | End::Unwritten | End::Closed => Worth::Origin,
+        End::Freed | End::Unwritten | End::Closed | End::Overrun => Worth::Origin,
         _ => Worth::Lead,
     }
 }

@@ -134,6 +134,8 @@ pub struct Site {
 /// The history of one value, from the failure backwards.
 #[derive(Clone, Debug)]
 pub struct Chain {
+    /// What the value is to an earlier chain, if this one explains that.
+    pub subject: Option<Subject>,
     /// The links, latest first.
     pub links: Vec<Link>,
     /// Why there are no more.
@@ -142,6 +144,18 @@ pub struct Chain {
     pub received: Option<Received>,
     /// Where the value is, if the process may have inherited it.
     pub(crate) unwritten: Option<(Slot, Hint)>,
+}
+
+/// What a further chain is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Subject {
+    /// The size of the block that was overrun.
+    Size,
+    /// The address of the store that has overrun it.
+    Address,
+    /// The reference count of a block that was freed too early.
+    Count,
 }
 
 /// A value that a rank has got from outside.
@@ -292,6 +306,8 @@ pub enum End {
     Unknown,
     /// A system call has failed because its descriptor had been closed.
     Closed,
+    /// The store lies beyond the end of the block.
+    Overrun,
     /// It was computed from several inputs.
     Computed,
     /// It came from the kernel, or from a function that relive intercepts.

@@ -1,6 +1,8 @@
 //! Says what a failure was, and from which values its chains start.
 
-use super::follow::{RawChain, add_release, follow, follow_address, follow_trap, freed, stale_pointer};
+use super::follow::{
+    RawChain, add_release, follow, follow_address, follow_trap, freed, reference_count, stale_pointer,
+};
 use super::naming::Namer;
 use super::number::Hint;
 use super::past::{HeapCall, Past, Writer};
@@ -296,9 +298,8 @@ pub(crate) fn chains(past: &mut Past<'_>, namer: &Namer<'_>, start: &Start) -> R
     if past.inspector.is_late() {
         return Ok(chains);
     }
-    if let Some(first) = chains.first().filter(|chain| chain.end != End::Freed && start.failure != Failure::Exit) {
-        let stale = stale_pointer(past, first)?;
-        chains.extend(stale);
+    if start.failure != Failure::Exit {
+        add_lives(past, &mut chains)?;
     }
     let choice = match &chains[..] {
         // The compiler has made a path of its own for a null pointer.
@@ -314,6 +315,29 @@ pub(crate) fn chains(past: &mut Past<'_>, namer: &Namer<'_>, start: &Start) -> R
         chains.retain(|chain| chain.crosses_threads || has_test(chain) && chain.worth() > order::Worth::Nothing);
     }
     Ok(chains)
+}
+
+/// If the first of `chains` has read a block that was freed, adds what explains that.
+fn add_lives(past: &mut Past<'_>, chains: &mut Vec<RawChain>) -> Result<(), EngineError> {
+    let Some(first) = chains.first() else { return Ok(()) };
+    let allocation = |chain: &RawChain| chain.links.iter().rfind(|it| it.action == Action::Allocated).map(|it| it.at);
+    if let Some(stale) = stale_pointer(past, first)?.filter(|stale| allocation(stale) != allocation(first)) {
+        // What has happened to the memory since is the work of its later owners.
+        let first = &mut chains[0];
+        if first.end == End::Freed {
+            first.links.truncate(
+                first.links.iter().position(|it| it.action == Action::Read && !it.is_local).map_or(0, |it| it + 1),
+            );
+            first.links.extend(stale.links);
+        } else {
+            chains.push(stale);
+        }
+    }
+    if let Some(freed) = chains.iter().rfind(|chain| chain.end == End::Freed).filter(|_| !past.inspector.is_late()) {
+        let count = reference_count(past, freed)?;
+        chains.extend(count);
+    }
+    Ok(())
 }
 
 fn address(

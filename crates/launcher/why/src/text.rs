@@ -115,11 +115,20 @@ impl Cause {
         if *failure == Failure::Position && chains.is_empty() {
             lines.push("Nothing is stored there, and relive found no test that led there.".to_owned());
         }
+        if *failure == Failure::CorruptHeap && chains.is_empty() {
+            lines.push("The cause is unknown: relive found no overwritten word in the main heap.".to_owned());
+        }
         for chain in chains {
             if detail == Detail::Full {
                 lines.push(String::new());
             }
-            chain::describe(self, chain, detail, COMPACT_LINKS / chains.len(), lines);
+            chain::describe(
+                self,
+                chain,
+                detail,
+                COMPACT_LINKS / chains.iter().filter(|it| it.subject.is_none()).count(),
+                lines,
+            );
         }
         if detail == Detail::Full {
             lines.push(String::new());

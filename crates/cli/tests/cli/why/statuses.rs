@@ -118,11 +118,17 @@ fn frames_without_lines_are_shown() {
 #[test(full)]
 fn a_failure_of_malloc_leads_to_the_damage() {
     let site = built("why/statuses.c", "-g -O1");
-    expect_case(&site, "overrun", "constant");
+    expect_case(&site, "overrun", "overrun");
     expect_case(&site, "dangling", "freed");
 }
 
 #[test(full)]
 fn a_wrong_formula_lies_on_the_chain_but_its_literal_is_no_cause() {
     expect_case(&built("why/statuses.c", "-g -O1"), "formula", "unknown");
+}
+
+#[test(full)]
+fn a_block_that_was_freed_too_early_has_its_own_free_and_its_count() {
+    let answer = expect_case(&built("why/statuses.c", "-g -O1"), "counted", "freed");
+    assert_eq!(answer["chains"][1]["subject"], "count", "{answer}");
 }

@@ -3,8 +3,8 @@
 use super::{Follower, Next, RawChain, RawLink, follow};
 use crate::number::Hint;
 use crate::past::{HeapCall, Past};
-use crate::report::{Action, End};
-use iced_x86::Register;
+use crate::report::{Action, End, Subject};
+use iced_x86::{Mnemonic, Register};
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::Step;
 use relive_checkpoints::operands::Slot;
@@ -65,6 +65,39 @@ pub(crate) fn stale_pointer(past: &mut Past<'_>, chain: &RawChain) -> Result<Opt
     }
     add_release(past, &mut pointer, read.at)?;
     Ok(Some(pointer).filter(|pointer| pointer.end == End::Freed))
+}
+
+/// If the block of `chain` was freed because a count in it fell to zero: the history of that count.
+pub(crate) fn reference_count(past: &mut Past<'_>, chain: &RawChain) -> Result<Option<RawChain>, EngineError> {
+    /// A destructor lies between the two. The calls that it makes count as one step each.
+    const STEPS_MAX: usize = 400;
+    let link = |action| chain.links.iter().rfind(|it| it.action == action);
+    let Some((free, block)) = link(Action::Freed).zip(link(Action::Allocated)) else { return Ok(None) };
+    let mut next = past.inspector.go_to(free.at)?;
+    for _ in 0..STEPS_MAX {
+        let Some(mut step) = past.previous(&next)?.filter(|it| it.at > block.at) else { break };
+        if step.instruction.mnemonic() == Mnemonic::Ret {
+            step = past.call_before(&next)?.unwrap_or(step);
+        }
+        let accesses = step.accesses();
+        let count = accesses.iter().find_map(|it| it.slot.overlap(block.slot)).filter(|it| matches!(it.size, 4 | 8));
+        if let Some(count) = count
+            && past.value(&step, count)? == Some(1)
+            // Compilers leave out a store to a block that is about to be freed.
+            && (past.value(&next, count)? == Some(0) || subtracts(&next))
+        {
+            let mut history = follow(past, &step, count, Hint::NONE)?;
+            // Each change may be the wrong one.
+            history.end = if history.end == End::Limit { End::Limit } else { End::Unknown };
+            return Ok(Some(RawChain { subject: Some(Subject::Count), ..history }));
+        }
+        next = step;
+    }
+    Ok(None)
+}
+
+fn subtracts(step: &Step) -> bool {
+    matches!(step.instruction.mnemonic(), Mnemonic::Sub | Mnemonic::Dec)
 }
 
 impl Follower<'_, '_> {

@@ -1,7 +1,7 @@
 //! The lines of one chain.
 
 use super::{Detail, is_shown, sentence, source};
-use crate::{Action, Cause, Chain, End, Finding, Link, Rule, Site};
+use crate::{Action, Cause, Chain, End, Finding, Link, Rule, Site, Subject};
 use relive_debuginfo::frames;
 use std::ptr;
 
@@ -84,6 +84,8 @@ fn shown(chain: &Chain, detail: Detail) -> Vec<&Link> {
             Action::Computed if link.computation.is_some() => !link.is_local,
             Action::Set | Action::Computed | Action::Tested => !repeats_line && !link.is_local,
             Action::Stored if link.is_local => (is_last || detail == Detail::Full && is_users) && !repeats_line,
+            // Each store of a count follows a read in the same line.
+            Action::Read if chain.subject == Some(Subject::Count) => false,
             _ => !link.is_local,
         };
         if is_shown {
@@ -223,6 +225,8 @@ fn callers(cause: &Cause, chain: &Chain, link: &Link) -> Vec<String> {
     let is_origin = last_store.is_some_and(|it| ptr::eq(it, link)) && chain.end != End::Unknown;
     let count = match &cause.finding {
         _ if matches!(link.action, Action::Freed | Action::Closed) || is_origin => CALLERS_MAX,
+        _ if link.action == Action::Allocated && matches!(chain.end, End::Overrun | End::Unwritten) => CALLERS_MAX,
+        _ if link.action == Action::Stored && chain.subject == Some(Subject::Count) => 1,
         // Only the callers tell a store from the failure in the same line.
         Finding::Explained(it) if link.action == Action::Stored && is_same_line(&link.site, &it.site) => {
             usize::from(all(&link.site).first() != all(&it.site).first())
@@ -256,6 +260,13 @@ fn gap(links: &[&Link], rows: &[Option<&Link>], index: usize) -> String {
 
 pub(super) fn describe(cause: &Cause, chain: &Chain, detail: Detail, compact_links: usize, lines: &mut Vec<String>) {
     let mut links = shown(chain, detail);
+    match chain.subject {
+        Some(_) if detail == Detail::Compact || links.is_empty() => return,
+        Some(Subject::Size) => lines.push("The size of that block:".to_owned()),
+        Some(Subject::Address) => lines.push("The address of that store:".to_owned()),
+        Some(Subject::Count) => lines.push("The block was freed when this count in it fell to zero:".to_owned()),
+        None => {}
+    }
     let moves = fold_moves(&mut links);
     let is_choice = |link: &&Link| {
         let followed = link.computation.as_ref().and_then(|it| it.followed);
@@ -309,7 +320,9 @@ pub(super) fn describe(cause: &Cause, chain: &Chain, detail: Detail, compact_lin
 
 fn ending(chain: &Chain) -> &'static str {
     match chain.end {
+        End::Unknown if chain.subject.is_some() => "relive can't tell which of these steps is wrong.",
         End::Unknown => "The cause is unknown: that value does not explain the failure.",
+        End::Overrun => "The store lies beyond the end of that block.",
         End::Closed => "The descriptor was used after it had been closed.",
         End::Outside if chain.links.last().is_some_and(|it| it.call.is_some()) => "The value reports that failure.",
         End::Constant
