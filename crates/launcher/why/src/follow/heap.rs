@@ -1,6 +1,6 @@
 //! Takes a chain to the calls that have allocated and freed its memory.
 
-use super::{Follower, Next, RawChain, RawLink, follow};
+use super::{Follower, Next, RawChain, RawLink, follow, follow_store};
 use crate::number::Hint;
 use crate::past::{HeapCall, Past};
 use crate::report::{Action, End, Subject};
@@ -86,7 +86,10 @@ pub(crate) fn reference_count(past: &mut Past<'_>, chain: &RawChain) -> Result<O
             // Compilers leave out a store to a block that is about to be freed.
             && (past.value(&next, count)? == Some(0) || subtracts(&next))
         {
-            let mut history = follow(past, &step, count, Hint::NONE)?;
+            let mut history = match step.written(count) {
+                Some(_) => follow_store(past, &step, count)?,
+                None => follow(past, &step, count, Hint::NONE)?,
+            };
             // Each change may be the wrong one.
             history.end = if history.end == End::Limit { End::Limit } else { End::Unknown };
             return Ok(Some(RawChain { subject: Some(Subject::Count), ..history }));
