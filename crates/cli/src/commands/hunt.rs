@@ -1,7 +1,6 @@
 //! `relive hunt`: records a program under adversarial schedules until it fails, and keeps the trace of that run.
 
 mod again;
-mod decided;
 mod explanation;
 mod fences;
 mod limit;
@@ -17,15 +16,11 @@ use crate::{embedded, flags, message, mpi, output};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
-use explanation::Attempt;
 use indicatif::{ProgressBar, ProgressStyle};
 use limit::Limit;
-use relive_hunt::Found;
-use relive_hunt::again::Again;
-use relive_hunt::recipe::Recipe;
-use relive_hunt::{Failure, HuntError, HuntOptions, Hunted, RUNS_MAX, Summary, TestPrograms, Variation, explain, hunt};
+use relive_hunt::recipes::{Again, Recipe};
+use relive_hunt::{HuntError, HuntOptions, Hunted, TestPrograms, Variation, hunt};
 use relive_processes::cpu_features::CpuLevel;
-use relive_processes::launch::signals::is_asked_to_end;
 use relive_processes::private_folder;
 use relive_processes::procfs::remove_stale_folders;
 use relive_processes::program::Program;
@@ -33,7 +28,6 @@ use relive_session::mpi::Launcher;
 use relive_session::record::random_seed;
 use relive_store::file_store::FileStore;
 use relive_store::{HUNT_PREFIX, Store};
-use report::{Catch, Why};
 use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::fs;
@@ -55,7 +49,7 @@ const VARIATIONS: [(&str, Variation); 3] =
 long, or does not pass --check. The program reads no standard input, and only the output of the failed run is shown.
 
 The exit status is 66 if a run failed, 0 if none did, and 125, 126 or 127 as for `relive record`. It is also 125 if a \
-test runner ran no test, a run was recorded only in part, or --again did not reach the places of its recipe."
+test runner ran no test, a run was recorded only in part, only native runs failed, or --again did not reach the places of its recipe."
 )]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct HuntArgs {
@@ -274,35 +268,17 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
     }
     let (status, failure) = match hunted {
         Hunted::Found(found) => {
-            let is_shrunk = options.why && found.failure != Failure::Race && !is_asked_to_end();
             // A failure that comes late is still worth a short explanation.
             let share = |time| if options.why { time / 4 } else { Duration::ZERO };
             let left = options.time.map(|time| time.saturating_sub(start.elapsed()).max(share(time)));
             let limit = Limit(left.and_then(|left| Instant::now().checked_add(left)));
-            let deadline = limit.for_trials();
-            let why = match (is_shrunk, relive_trace::job::is_job(&found.trace)) {
-                (false, _) => None,
-                (true, false) => {
-                    shrink_with_bar(settings, &found, &summary, deadline, options.quiet).map(Why::Schedule)
-                }
-                (true, true) => matches::decide(settings, &found, &summary, deadline, options.quiet).map(Why::Matches),
-            };
-            (
-                FOUND,
-                report::keep_and_report(
-                    Catch { settings, summary: &summary, found: &found },
-                    why.as_ref(),
-                    named,
-                    limit,
-                    options,
-                )?,
-            )
+            (FOUND, report::keep_and_report(settings, &summary, *found, named, limit, options)?)
         }
         Hunted::Interrupted(signal) => (exit::of_signal(signal), Value::Null),
         Hunted::Nothing if options.races && (summary.analysed == 0 || summary.undecided > 0) => {
             (OWN_FAILURE, Value::Null)
         }
-        Hunted::Nothing if summary.passed == 0 => (OWN_FAILURE, Value::Null),
+        Hunted::Nothing if summary.passed == 0 || !summary.native_failures.is_empty() => (OWN_FAILURE, Value::Null),
         Hunted::Nothing if settings.again.is_some() && !again::has_reached(&summary) => (OWN_FAILURE, Value::Null),
         Hunted::Nothing => (0, Value::Null),
     };
@@ -313,6 +289,7 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
             "undecided": summary.undecided, "to_decide": summary.to_decide,
             "dropped": summary.dropped(), "clock_divisor": summary.clock_divisor, "strategies": summary.strategies,
             "longest_stall": summary.longest_stall.as_secs_f64(),
+            "native": { "runs": summary.native_runs, "failed": summary.native_failures.len() },
             "again": settings.again.map(|it| again::json(it.recipe, &summary)),
         }))?;
     }
@@ -321,6 +298,7 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
     }
     if status == OWN_FAILURE || failure.is_null() && !options.quiet && !options.json {
         match settings.again {
+            _ if !summary.native_failures.is_empty() => summary::report_native_failures(&summary),
             Some(Again { recipe, .. }) if summary.undecided == 0 || !options.races => {
                 again::report_no_failure(recipe, &summary, seconds);
             }
@@ -328,26 +306,6 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
         }
     }
     Ok(status)
-}
-
-/// An error is only reported, because the hunt's own trace must not be lost.
-fn shrink_with_bar(
-    settings: &HuntOptions<'_>,
-    found: &Found,
-    summary: &Summary,
-    deadline: Option<Instant>,
-    quiet: bool,
-) -> Option<Attempt> {
-    let style = ProgressStyle::with_template("looking for the cause {wide_bar} {pos} of at most {len} runs");
-    let bar = bar(Some(RUNS_MAX), quiet).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
-    let mut runs = 0;
-    let shrunk = explain(settings, found, summary, deadline, &mut || {
-        runs += 1;
-        bar.inc(1);
-    });
-    bar.finish_and_clear();
-    let shrunk = shrunk.inspect_err(|error| message::say(format_args!("can't shrink the schedule: {error}"))).ok()?;
-    Some(Attempt { shrunk, runs, has_passed: summary.passed > 0 })
 }
 
 /// Does `work`, and says on a terminal what that is.

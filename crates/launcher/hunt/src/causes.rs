@@ -1,146 +1,174 @@
-//! `hunt --why`: finds what decides a failure, by trials that differ only in that. The cheap explanations come first.
+//! `hunt --why`: finds the perturbations that a failure needs.
+//!
+//! Each step looks for an experiment of one kind that repeats the failure, minimises it, and tests what remains against
+//! the same experiment without that. The kind of the remainder is the verdict.
 
 mod changes;
-mod confirm;
+pub mod choices;
+mod differences;
+pub(crate) mod edits;
+mod hints;
 mod inputs;
-mod overrule;
-mod provoke;
+mod new_stalls;
+mod schedule;
 mod second;
+#[cfg(test)]
+mod tests;
+mod windows;
 
-use super::own_cost::depends_on_time;
-use super::recorder::Recorder;
-use super::shrink::{Pair, Shrunk, shrink, shrink_another};
-use super::trials::{Files, Stop};
-use super::{Failure, Found, HuntError, HuntOptions, Made, Summary};
+use crate::experiments::sequential::Evidence;
+use crate::experiments::{RUNS_MAX, Stop, Trial, Trials, Verdict};
+use crate::{Catch, HuntError, Made};
 pub use changes::ByChanges;
 pub use inputs::{ByInput, Source};
-use relive_trace::stalls::Kind;
+use relive_processes::launch::signals::BlockedSignals;
+pub use schedule::BySchedule;
+use std::path::PathBuf;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// One stall is easier to understand than more preemptions than this.
 const CLEAR_PREEMPTIONS: usize = 3;
 /// With longer runs, a stall that explains the failure is not worth a hundred more trials.
 const SLOW_RUN: Duration = Duration::from_secs(2);
+/// If the test refutes what the minimiser has proposed, that starts again, and each verdict must come this often.
+const CAREFUL_REPEATS: u32 = 3;
 
-/// What decides a failure, if that is not the schedule.
+type Step = fn(&mut Trials<'_>, Limits) -> Result<Explanation, Stop>;
+
+/// The steps, each with its share of the time that is left. Those come first that the fewest trials refute.
+const STEPS: [(Step, f64); 6] = [
+    (inputs::of_failed_process, 1.0),
+    (second::explain, 0.5),
+    (changes::explain, 1.0),
+    (inputs::of_other_processes, 0.5),
+    (schedule::explain, 1.0),
+    (new_stalls::explain, 1.0),
+];
+
+/// What the steps know of the hunt.
+#[derive(Clone, Copy, Debug)]
+struct Limits {
+    max_stall: Duration,
+    /// Whether one of its runs has passed.
+    can_pass: bool,
+}
+
+/// What decides a failure.
 #[derive(Debug)]
-pub enum Decider {
+pub enum Cause {
+    /// Preemptions, buffered stores, or the order of the threads.
+    Schedule(BySchedule),
     /// Stalls, or a variation.
-    Changes(ByChanges),
+    Changes(Box<ByChanges>),
     /// The end of a second during this stall.
     EndOfSecond(Made),
-    /// A reading of the clock, or random bytes.
-    Input(ByInput),
+    /// A reading of a clock, or random bytes.
+    Input(Box<ByInput>),
 }
 
-/// A failing and a passing run that were planned alike but for one thing. Dropping it removes their files.
+/// A failing and a passing run that were planned alike but for the cause. Dropping it removes their files.
 #[derive(Debug)]
-pub struct Decided {
-    /// That thing.
-    pub decider: Decider,
-    pub(super) failing: Files,
-    pub(super) passing: Files,
+pub struct Pair {
+    /// That cause.
+    pub cause: Cause,
+    /// Otherwise the time was up before enough trials had been made.
+    pub is_confirmed: bool,
+    pub(crate) failing: Rc<Trial>,
+    pub(crate) passing: Rc<Trial>,
 }
 
-/// Explains `found`, which a hunt with these `options` has logged. `on_run` is called after each recording.
+impl Pair {
+    /// The failing and the passing trace.
+    pub fn traces(&self) -> [PathBuf; 2] {
+        [&self.failing, &self.passing].map(|trial| trial.files.paths().trace())
+    }
+}
+
+/// The result of [`explain`].
+#[derive(Debug)]
+pub enum Explanation {
+    /// The cause.
+    Pair(Box<Pair>),
+    /// No trial passed.
+    AlwaysFails,
+    /// The same experiment gave different results. These inputs differed, as far as relive can see.
+    DoesNotRepeat(Vec<String>),
+    /// The time or the trials were used up before a failing and a passing run were known.
+    OutOfTime,
+    /// The run had too many thread runs for a script.
+    TooLong,
+    /// The user ended the search.
+    Interrupted,
+}
+
+impl Explanation {
+    const NONE: Self = Self::DoesNotRepeat(Vec::new());
+
+    fn of(Evidence { failing, passing, is_confirmed, .. }: Evidence, cause: Cause) -> Self {
+        let has_passed = passing.verdict == Verdict::Passes;
+        if has_passed { Self::Pair(Box::new(Pair { cause, is_confirmed, failing, passing })) } else { Self::NONE }
+    }
+
+    /// How much it tells the user about `trials`' failure. No further step could improve on the greatest.
+    fn clarity(&self, trials: &Trials<'_>) -> Clarity {
+        let Self::Pair(pair) = self else {
+            let is_silent = matches!(self, Self::DoesNotRepeat(inputs) if inputs.is_empty());
+            return if is_silent { Clarity::Nothing } else { Clarity::NoCause };
+        };
+        let was_stalled = !trials.found.made.is_empty();
+        match &pair.cause {
+            Cause::Schedule(it) if !it.needs_buffering && it.preemptions > CLEAR_PREEMPTIONS => Clarity::Vague,
+            Cause::Schedule(it) if it.preemptions == 0 && was_stalled => Clarity::Vague,
+            Cause::Input(it) if it.source == Source::Durations => Clarity::Vague,
+            Cause::Changes(it) if it.may_be_preemption && trials.found.elapsed < SLOW_RUN => Clarity::Sufficient,
+            _ if !pair.is_confirmed => Clarity::Sufficient,
+            _ => Clarity::Clear,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Clarity {
+    Nothing,
+    NoCause,
+    /// A stall may explain the failure better.
+    Vague,
+    /// Only a comparison of two schedules may.
+    Sufficient,
+    Clear,
+}
+
+/// Explains the failure of a hunt that has logged its thread runs. Also describes another failure, if a trial had one.
 ///
 /// # Errors
 /// [`HuntError`] if a run could not be made.
-pub fn explain(
-    options: &HuntOptions<'_>,
-    found: &Found,
-    summary: &Summary,
-    deadline: Option<Instant>,
-    on_run: &mut dyn FnMut(),
-) -> Result<Shrunk, HuntError> {
-    let mut recorder = Recorder::new(options, found, summary, deadline, on_run)?;
-    let shrunk = search(&mut recorder, summary).and_then(|mut shrunk| {
-        if let Shrunk::Pair(pair) = &mut shrunk {
-            pair.overruled_by = overrule::find(&mut recorder, pair)?;
+pub fn explain(catch: Catch<'_>, deadline: Option<Instant>) -> Result<(Explanation, Option<String>), HuntError> {
+    let blocked = BlockedSignals::new()?;
+    let mut trials = catch.trials(deadline, &blocked);
+    let limits = Limits { max_stall: catch.options.max_stall, can_pass: catch.summary.passed > 0 };
+    Ok((search(&mut trials, limits)?, trials.other_failure))
+}
+
+fn search(trials: &mut Trials<'_>, limits: Limits) -> Result<Explanation, HuntError> {
+    let mut best = Explanation::NONE;
+    for (index, (step, share)) in STEPS.into_iter().enumerate() {
+        let clarity = best.clarity(trials);
+        if clarity == Clarity::Clear || clarity == Clarity::Sufficient && index == STEPS.len() - 1 {
+            break;
         }
-        Ok(shrunk)
-    });
-    match shrunk {
-        Ok(shrunk) => Ok(shrunk),
-        Err(Stop::OutOfTime) => Ok(Shrunk::OutOfTime),
-        Err(Stop::Interrupted(signal)) => Ok(Shrunk::Interrupted(signal)),
-        Err(Stop::Error(error)) => Err(error),
+        trials.repeats = 1;
+        let next = match trials.within(share, RUNS_MAX, |trials| step(trials, limits)) {
+            Ok(Some(next)) => next,
+            Ok(None) if share < 1.0 => continue,
+            Ok(None) | Err(Stop::OutOfTime) => Explanation::OutOfTime,
+            Err(Stop::Interrupted(_)) => return Ok(Explanation::Interrupted),
+            Err(Stop::Error(_)) if clarity > Clarity::NoCause => break,
+            Err(Stop::Error(error)) => return Err(error),
+        };
+        if next.clarity(trials) > clarity {
+            best = next;
+        }
     }
-}
-
-fn search(recorder: &mut Recorder<'_>, summary: &Summary) -> Result<Shrunk, Stop> {
-    let made = &recorder.found.made;
-    let can_pass = summary.passed > 0;
-    // A stall of the same length would end a second only by luck.
-    let may_have_ended_second = made.iter().any(|made| made.visit.kind == Kind::WallClock);
-    if may_have_ended_second && let Some(decided) = inputs::explain(recorder)? {
-        return Ok(Shrunk::Decided(decided));
-    }
-    if let Some(decided) = recorder.with_half_the_time(second::explain)? {
-        return Ok(Shrunk::Decided(decided));
-    }
-    if let Some(decided) = changes::explain(recorder, made)? {
-        return clearest(recorder, decided);
-    }
-    if !can_pass
-        && may_be_too_slow(recorder.found)
-        && let Some(decided) = recorder.with_half_the_time(provoke::under_slow_clocks)?
-    {
-        return Ok(Shrunk::Decided(decided));
-    }
-    if !may_have_ended_second && let Some(decided) = inputs::explain(recorder)? {
-        return Ok(Shrunk::Decided(decided));
-    }
-    if let Some(decided) = recorder.with_half_the_time(inputs::explain_by_others)? {
-        return Ok(Shrunk::Decided(decided));
-    }
-    let tries_stalls_first = !made.is_empty() || provoke::fails_by_times(recorder)?;
-    if tries_stalls_first && let Some(decided) = recorder.with_half_the_time(provoke::by_stalls)? {
-        return clearest(recorder, decided);
-    }
-    if made.iter().any(|made| made.visit.location.ticket.is_some())
-        && let Some(pair) = as_preemption(recorder)?
-    {
-        return Ok(Shrunk::Pair(pair));
-    }
-    match shrink(recorder, can_pass)? {
-        Shrunk::Pair(pair) if pair.preemptions() <= CLEAR_PREEMPTIONS || pair.needs_buffering => Ok(Shrunk::Pair(pair)),
-        other if tries_stalls_first => Ok(other),
-        // The machine itself may have stalled the failed run, and many preemptions may only have used up time.
-        other => Ok(unless_stopped(provoke::by_stalls(recorder))?.map_or(other, Shrunk::Decided)),
-    }
-}
-
-/// Shows a stall as a preemption if it is no more than that.
-fn clearest(recorder: &mut Recorder<'_>, decided: Box<Decided>) -> Result<Shrunk, Stop> {
-    let is_preemption = matches!(&decided.decider, Decider::Changes(it) if it.may_be_preemption());
-    let is_quick = recorder.found.elapsed < SLOW_RUN;
-    let pair = if is_preemption && is_quick { unless_stopped(as_preemption(recorder))? } else { None };
-    Ok(pair.filter(|pair| pair.preemptions() <= CLEAR_PREEMPTIONS).map_or(Shrunk::Decided(decided), Shrunk::Pair))
-}
-
-/// Whether slower clocks could save the run, without making it much longer.
-fn may_be_too_slow(found: &Found) -> bool {
-    let sleeps_little = Duration::from_micros(found.chaos.cpu_us.unwrap_or(0)) > found.elapsed / 2;
-    matches!(found.failure, Failure::Ended(_)) && sleeps_little && depends_on_time(&found.trace)
-}
-
-/// Explains the failure of a stalled run by preemptions, if that can be done.
-fn as_preemption(recorder: &mut Recorder<'_>) -> Result<Option<Pair>, Stop> {
-    let has_preemptions = |pair: &Pair| pair.preemptions() > 0;
-    if recorder.found.made.iter().all(|made| made.visit.location.ip != 0)
-        && let Shrunk::Pair(pair) = shrink(recorder, true)?
-        && has_preemptions(&pair)
-    {
-        return Ok(Some(pair));
-    }
-    Ok(shrink_another(recorder)?.filter(has_preemptions))
-}
-
-/// The result of trials that only improve on an explanation, which must not be lost if they cannot be made.
-fn unless_stopped<T: Default>(result: Result<T, Stop>) -> Result<T, Stop> {
-    match result {
-        Err(Stop::OutOfTime | Stop::Error(_)) => Ok(T::default()),
-        other => other,
-    }
+    Ok(best)
 }

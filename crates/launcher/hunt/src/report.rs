@@ -1,6 +1,10 @@
-//! The report of `relive hunt --why` for a failure that a stall, a variation or an input decides.
+//! The words in which `relive hunt --why` reports a cause.
 
-use super::{ByChanges, ByInput, Decider, Made, Source};
+mod inspect;
+pub(crate) mod visit;
+
+use crate::{ByChanges, ByInput, BySchedule, Cause, Made, Source};
+pub use inspect::{InspectError, compare};
 use relive_debuginfo::frames;
 use relive_store::process_tree;
 use relive_timeline::printable;
@@ -52,21 +56,36 @@ pub fn describe(made: &Made) -> String {
         Action::ShortRead(1) => "a short read of 1 byte".to_owned(),
         Action::ShortRead(bytes) => format!("a short read of {bytes} bytes"),
         Action::Reorder(_) => "another order of a folder's entries".to_owned(),
+        Action::SkipSecond => unreachable!("such a run is never reported"),
     }
 }
 
 /// One phrase for all that a run has had.
 pub fn describe_all(made: &[Made]) -> String {
-    if made.len() > CHANGES_SHOWN {
+    if made.len() > 1 && made[0].stall().is_none() {
+        return format!("another order of the entries of {} folders", made.len());
+    } else if made.len() > CHANGES_SHOWN {
         return format!("{} stalls of {} in all", made.len(), length(made.iter().filter_map(Made::stall).sum()));
     }
     made.iter().map(describe).collect::<Vec<_>>().join(" and ")
 }
 
 /// The verdict, and the first sentence of the report.
-pub fn headline(decider: &Decider) -> (&'static str, String) {
-    let (verdict, condition) = match decider {
-        Decider::Changes(changes) => match changes.made[changes.made.len() - 1].change.action {
+pub fn headline(cause: &Cause) -> (&'static str, String) {
+    let (verdict, condition) = match cause {
+        Cause::Schedule(BySchedule { needs_buffering: true, .. }) => {
+            return ("missing-fence", "the failure needs a load that passes an earlier store, as x86 allows".into());
+        }
+        Cause::Schedule(BySchedule { preemptions: 0, .. }) => {
+            return ("depends-on-schedule", "the failure needs no preemption, only this order of the threads".into());
+        }
+        &Cause::Schedule(BySchedule { preemptions: count, preemptions_before, is_minimal, .. }) => {
+            let (bound, plural) = (if is_minimal { "" } else { "at most " }, if count == 1 { "" } else { "s" });
+            let all = preemptions_before.max(count);
+            return ("depends-on-schedule", format!("the failure needs {bound}{count} preemption{plural} of {all}"));
+        }
+        Cause::Changes(changes) => match changes.made[changes.made.len() - 1].change.action {
+            Action::SkipSecond => unreachable!("such a run is never reported"),
             Action::ShortRead(_) => {
                 ("depends-on-variation", "if a read from a socket returns only a part of the data".into())
             }
@@ -87,16 +106,19 @@ pub fn headline(decider: &Decider) -> (&'static str, String) {
                 ("depends-on-stall", condition)
             }
         },
-        Decider::EndOfSecond(_) => {
+        Cause::EndOfSecond(_) => {
             ("depends-on-clock", "if a new second begins while one of its threads is held up".into())
         }
-        Decider::Input(ByInput { reading: Some((_, [time, _])), next: Some(_), .. }) => {
+        Cause::Input(input) if let ByInput { reading: Some((_, [time, _])), next: Some(_), .. } = &**input => {
             let is_last_second = (Duration::from_nanos(*time).as_secs() + 1).is_multiple_of(SECONDS_PER_DAY);
             let event = if is_last_second { "midnight (UTC) comes" } else { "a new second begins" };
             ("depends-on-clock", format!("if {event} between two readings of the clock"))
         }
-        Decider::Input(input) => match input.source {
+        Cause::Input(input) => match input.source {
             Source::WallClock => ("depends-on-clock", "or passes by the time that the clock shows".into()),
+            Source::Durations => {
+                ("depends-on-clock", "or passes by the times that it measures, which include relive's own cost".into())
+            }
             Source::TimeStamp => {
                 ("depends-on-clock", "or passes by the value of the processor's time stamp counter".into())
             }
@@ -105,7 +127,7 @@ pub fn headline(decider: &Decider) -> (&'static str, String) {
             }
         },
     };
-    let verb = if matches!(decider, Decider::Changes(it) if it.needs_luck) { "often fails" } else { "fails" };
+    let verb = if matches!(cause, Cause::Changes(it) if it.needs_luck) { "often fails" } else { "fails" };
     (verdict, format!("the program {verb} {condition}"))
 }
 
@@ -124,15 +146,16 @@ pub struct Report<'a> {
 
 impl Report<'_> {
     /// Makes the lines, and returns the same as JSON.
-    pub fn make(&self, decider: &Decider) -> Value {
-        match decider {
-            Decider::Changes(changes) => self.changes(changes),
-            Decider::EndOfSecond(made) => {
+    pub fn make(&self, cause: &Cause) -> Value {
+        match cause {
+            Cause::Schedule(_) => Value::Null,
+            Cause::Changes(changes) => self.changes(changes),
+            Cause::EndOfSecond(made) => {
                 let change = self.change(made);
                 self.line("if no second ends during that stall, the program passes");
                 json!({ "changes": [change] })
             }
-            Decider::Input(input) => self.input(input),
+            Cause::Input(input) => self.input(input),
         }
     }
 
@@ -182,8 +205,10 @@ impl Report<'_> {
                 let mut callers: Vec<String> = named.map(frames::function).collect();
                 callers.dedup();
                 callers.truncate(CALLERS_MAX);
-                if !callers.is_empty() {
-                    lines.push(format!("  its callers: {}", callers.join(", ")));
+                if site.stack.iter().any(|frame| frames::function(frame).contains("RandomState")) {
+                    lines.push("  they seed every HashMap of that thread, so the order of any one may decide".into());
+                } else if !callers.is_empty() {
+                    lines.push(format!("  the stack of that reading: {}", callers.join(", ")));
                 }
             }
         }
@@ -212,7 +237,7 @@ impl Report<'_> {
     }
 
     /// Says where the first and the last of `all` were.
-    fn places(&self, all: &[Made]) -> Vec<Value> {
+    pub fn places(&self, all: &[Made]) -> Vec<Value> {
         let Some((first, further)) = all.split_first() else { return Vec::new() };
         let mut made = vec![self.change(first)];
         if let Some((last, between)) = further.split_last() {
@@ -234,6 +259,9 @@ impl Report<'_> {
         });
         let overtaking = changes.overtaking.map(|call| {
             self.say("so ", &call, &format!("came first with its {}()", call_name(&call).unwrap_or("call")))
+        });
+        changes.other_work.inspect(|call| {
+            self.say("meanwhile ", call, &format!("went on to {}()", call_name(call).unwrap_or("a call")));
         });
         match changes.passes_with {
             shorter if changes.made.len() > 1 && !shorter.is_zero() => {
@@ -258,7 +286,7 @@ impl Report<'_> {
         if let Some((visit, [failing, passing])) = &input.reading {
             let (what, other) = match input.source {
                 Source::WallClock => (time_of_day(*failing).to_string(), time_of_day(*passing).to_string()),
-                Source::TimeStamp => ("the counter".to_owned(), "another value".to_owned()),
+                Source::TimeStamp | Source::Durations => ("the counter".to_owned(), "another value".to_owned()),
                 Source::Random | Source::AtRandom => ("those bytes".to_owned(), "other bytes".to_owned()),
             };
             readings.push(self.say("", visit, &format!("read {what}")));

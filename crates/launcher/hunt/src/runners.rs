@@ -6,11 +6,12 @@
 
 mod patterns;
 mod table;
+pub(crate) mod test_programs;
 mod tree;
 
-pub(super) use tree::KnownSigns;
+pub(crate) use tree::KnownSigns;
 
-use super::files::RunFiles;
+use crate::runs::files::RunFiles;
 use relive_processes::program_names::Kind;
 use relive_trace::manifest::Manifest;
 use std::ffi::OsString;
@@ -38,14 +39,14 @@ impl NoTest {
     }
 
     /// Judges a run that has exited with `status` by its processes, for runners that were told to print no summary.
-    pub(super) fn in_manifest(manifest: &Manifest, status: u8) -> Option<Self> {
+    pub(crate) fn in_manifest(manifest: &Manifest, status: u8) -> Option<Self> {
         let program = manifest.program.path.as_path().file_name().unwrap_or_default().to_string_lossy();
         let is_alone = status == 0 && manifest.files.len() == 1 && Kind::TestStarter.includes(&program);
         is_alone.then(|| Self { runner: program.into_owned(), evidence: "it started no process".to_owned() })
     }
 
     /// Judges a run of `command` that has exited with `status` by its output.
-    pub(super) fn in_output(
+    pub(crate) fn in_output(
         files: &RunFiles,
         command: &[OsString],
         status: u8,

@@ -22,7 +22,6 @@ pub(crate) use closing::{Cut, finish, hidden_warnings};
 pub use error::RecordError;
 pub use memory::Memory;
 pub use rank::RankTrace;
-pub use strategies::SEED_PERIOD;
 
 use crate::mpi::{Member, NestedJob};
 use memory::Libraries;

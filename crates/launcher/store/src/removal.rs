@@ -158,7 +158,7 @@ fn owner_of_folder(folder: &Path, name: &str, contents: Contents) -> Owner {
         "ring" => Ring::of(folder).was_created(),
         _ if is_numbered(&"rank-") => return Owner::Nested,
         _ if contents == Contents::Recording => false,
-        "alone" | "passing" | "snapshots" => return Owner::Nested,
+        "alone" | "original" | "passing" | "snapshots" => return Owner::Nested,
         "files" => is_packed(folder),
         event_log::KEPT => event_log::are_kept_in(folder),
         _ => TEMPORARY_FOLDERS.iter().any(is_numbered) || name.starts_with(".replay-"),

@@ -167,7 +167,8 @@ impl Decoded {
         }
         let mut next = *self;
         for _ in 0..DISTANCE_MAX {
-            let ip = next.0.next_ip();
+            // Compilers enter a loop by a jump to its test.
+            let ip = if next.0.is_jmp_short_or_near() { next.0.near_branch_target() } else { next.0.next_ip() };
             next = if ip / PAGE_U64 == self.0.ip() / PAGE_U64 {
                 // SAFETY: the caller guarantees it.
                 unsafe { Self::in_readable_page(ip) }
@@ -175,6 +176,7 @@ impl Decoded {
                 Self::at(ip)
             };
             match next.effect() {
+                _ if next.0.is_jmp_short_or_near() => {}
                 _ if !matches!(next.0.flow_control(), FlowControl::Next | FlowControl::ConditionalBranch) => break,
                 Effect::Fence => break,
                 Effect::Load if is_outside_stack(&next) && (place(&next) != place(self) || self.0.next_ip() != ip) => {

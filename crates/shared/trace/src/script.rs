@@ -1,7 +1,7 @@
 //! The file through which `relive hunt --why` gives a recording a schedule to follow, and learns the one that it had.
 //!
 //! Both are lists of [`ThreadRun`]s. Unlike the positions of a trace, they keep their meaning when an earlier switch is removed.
-//! The file is never stored, so its layout may change freely. `docs/internals/shrinking.md` describes its use.
+//! The file is never stored, so its layout may change freely. `docs/internals/hunt.md` describes its use.
 
 use crate::control::scheduler::MEMBERS;
 use core::sync::atomic::AtomicU64;

@@ -1,11 +1,11 @@
 //! The file through which a hunt plans the stalls of a run, and learns where the program waits.
 //!
-//! It is never stored, so its layout may change freely. `docs/internals/stalls.md` describes its use.
+//! It is never stored, so its layout may change freely. `docs/internals/hunt.md` describes its use.
 
 use core::sync::atomic::{AtomicU32, AtomicU64};
 
 /// The most changes of a run.
-pub const CHANGES_MAX: usize = 32;
+pub const CHANGES_MAX: usize = 256;
 /// The most visits of a log.
 pub const VISITS_MAX: usize = 1 << 17;
 /// Places whose hashes are equal modulo this share their count of visits.
@@ -42,6 +42,8 @@ pub enum Action {
     ShortRead(u64),
     /// This many of the folder's entries move to the end. With 0, their order is reversed.
     Reorder(u64),
+    /// The wall clock jumps to the start of its next second.
+    SkipSecond,
 }
 
 /// A stall or a variation, at one visit.
@@ -63,6 +65,7 @@ impl Change {
             Action::EndSecond(amount) => (2, amount),
             Action::ShortRead(amount) => (3, amount),
             Action::Reorder(amount) => (4, amount),
+            Action::SkipSecond => (5, 0),
         };
         [self.place, self.number, tag, amount]
     }
@@ -74,6 +77,7 @@ impl Change {
             2 => Action::EndSecond(amount),
             3 => Action::ShortRead(amount),
             4 => Action::Reorder(amount),
+            5 => Action::SkipSecond,
             _ => return None,
         };
         Some(Self { place, number, action })

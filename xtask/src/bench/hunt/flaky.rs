@@ -132,7 +132,7 @@ impl Row {
             let Some(hunt) = hunt.filter(|hunt| !verdict(hunt).is_empty()) else { continue };
             let _ = writeln!(text, "\nThe hunt {version} the fix:\n");
             let lines = hunt.said.iter().filter(|line| !line.contains(&*scratch.to_string_lossy()));
-            let from_verdict = lines.skip_while(|line| hunt.error.is_none() && !line.contains(" more run"));
+            let from_verdict = lines.skip_while(|line| hunt.error.is_none() && !line.contains(" failed: "));
             for line in from_verdict.take(LINES_MAX) {
                 let _ = writeln!(text, "    {}", without_folders(line.trim_end()));
             }

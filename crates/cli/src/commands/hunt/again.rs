@@ -1,11 +1,9 @@
 //! Saves the recipe of `relive hunt --why`, and reports on a hunt with `--again`.
 
-use super::limit::Limit;
-use super::{HuntArgs, with_spinner};
-use crate::{embedded, message, open, output};
+use super::HuntArgs;
+use crate::{message, open, output};
 use anyhow::{Context, Result, bail};
-use relive_hunt::again::{Explained, Reach, ending, make_recipe};
-use relive_hunt::recipe::Recipe;
+use relive_hunt::recipes::{Reach, Recipe};
 use relive_hunt::{Failure, Summary};
 use relive_store::RECIPE;
 use relive_store::unpack::is_packed;
@@ -29,22 +27,6 @@ pub(super) fn load(named: &Path, options: &HuntArgs) -> Result<Recipe> {
     Ok(recipe)
 }
 
-/// Makes the recipe, and saves it in the trace.
-pub(super) fn save(explained: Explained<'_>, limit: Limit, options: &HuntArgs) -> Result<()> {
-    let make = || -> Result<()> {
-        let recipe = make_recipe(explained, &embedded::runtime()?, limit.0)?;
-        Ok(recipe.write(&explained.trace.join(RECIPE))?)
-    };
-    with_spinner("trying a recipe for --again", options.quiet, || limit.within(make))
-}
-
-/// Says whether `trace` has got a recipe, and returns its path for `--json`. Without one the explanation still stands.
-pub(super) fn report_saved(saved: Result<()>, trace: &Path, options: &HuntArgs) -> Option<String> {
-    saved.inspect_err(|error| message::say(format_args!("there is no recipe for --again: {error:#}"))).ok()?;
-    message::say(format_args!("to check a fix: {}", super::summary::next_hunt(options, Some(trace))));
-    Some(trace.join(RECIPE).to_string_lossy().into_owned())
-}
-
 /// Whether a hunt without a failure has tested anything.
 pub(super) fn has_reached(summary: &Summary) -> bool {
     !summary.places.is_empty() && summary.places.iter().all(Reach::is_reached)
@@ -59,7 +41,7 @@ pub(super) fn report_failure(recipe: &Recipe, failure: Failure, summary: &Summar
         message::say(format_args!("relive held threads of that run in {}", summary.holds.join(", and in ")));
     }
     let old = relive_timeline::printable(recipe.failure.clone());
-    let how = if ending(failure) == old {
+    let how = if failure.describe() == old {
         format!("and that build {old} too")
     } else {
         format!("but that build {old}, so this may be another bug")

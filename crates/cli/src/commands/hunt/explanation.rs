@@ -1,126 +1,189 @@
-//! The report of `relive hunt --why`: the two interleavings side by side, and where the bad value came from.
+//! The report of `relive hunt --why`: first what replays of the failed run show, and then what further runs add.
 
-use super::decided;
 use super::limit::Limit;
-use super::report::PASSING;
-use crate::cause::{self, Detail, Request};
+use super::report::{PASSING, command, keep, open};
+use super::{HuntArgs, fences, matches, summary, with_spinner};
+use crate::cause::{self, Cause, Detail, Request};
 use crate::{embedded, message, output};
 use anyhow::Result;
-use relive_hunt::{Failure, Overruling, Pair, Shrunk, compare};
+use indicatif::ProgressStyle;
+use relive_hunt::recipes::make_recipe;
+use relive_hunt::report::{Report, compare, headline};
+use relive_hunt::{self as hunt, BySchedule, Catch, Explanation, Failure, Pair, RUNS_MAX};
+use relive_processes::private_folder;
+use relive_store::RECIPE;
 use relive_timeline::interleaving::Comparison;
+use relive_trace::job::is_job;
+use relive_trace::stalls::Location;
+use relive_why::scene_at;
 use serde_json::{Value, json};
+use std::cell::Cell;
+use std::ffi::OsString;
+use std::fs;
 use std::path::Path;
 
+/// Where the hunt's own run stays if a simpler one replaces it.
+const ORIGINAL: &str = "original";
 /// The width of the report in a log, and the least on a terminal.
 const LOG_COLUMNS: usize = 160;
 const COLUMNS_MIN: usize = 80;
 
-/// What has come of shrinking a schedule.
-pub(super) struct Attempt {
-    pub(super) shrunk: Shrunk,
-    /// The number of runs that it has taken.
-    pub(super) runs: u64,
-    /// Whether a run of the hunt has passed.
-    pub(super) has_passed: bool,
-}
-
-/// Prints what the failure in `folder` needs, and returns that as JSON, with the steps that it has shown.
-pub(super) fn show(attempt: &Attempt, folder: &Path, limit: Limit) -> (Value, Option<Comparison>) {
-    let &Attempt { ref shrunk, runs, has_passed } = attempt;
-    let (verdict, sentence) = match shrunk {
-        Shrunk::Pair(pair) if pair.needs_buffering => {
-            ("missing-fence", "the failure needs a load that passes an earlier store, as x86 allows".to_owned())
-        }
-        Shrunk::Pair(Pair { overruled_by: Some(Overruling::Times), .. }) => (
-            "depends-on-clock",
-            "the program fails or passes by the times that it measures, which include relive's own cost".to_owned(),
-        ),
-        Shrunk::Pair(Pair { overruled_by: Some(Overruling::Random), .. }) => (
-            "depends-on-random",
-            "one order of the threads fails or passes by the random bytes that the program gets".to_owned(),
-        ),
-        Shrunk::Pair(pair) => ("depends-on-schedule", headline(pair)),
-        Shrunk::Decided(decided) => relive_hunt::report::headline(&decided.decider),
-        Shrunk::AlwaysFails if has_passed => (
-            "no-passing-trial",
-            "the hunt had a passing run, but no schedule passed with the inputs of the failing one".to_owned(),
-        ),
-        Shrunk::AlwaysFails => {
-            ("always-fails", "no schedule passed, so the failure may not depend on the schedule".to_owned())
-        }
-        Shrunk::DoesNotRepeat(inputs) if inputs.is_empty() => (
-            "does-not-repeat",
-            "relive could not make the failure happen again, and found no input that differed".to_owned(),
-        ),
-        Shrunk::DoesNotRepeat(inputs) => {
-            ("does-not-repeat", format!("the failure does not repeat with its schedule: {}", inputs.join("; ")))
-        }
-        Shrunk::OutOfTime => {
-            ("out-of-time", "the time was up before the cause was found; give the hunt more --time".to_owned())
-        }
-        Shrunk::TooLong => {
-            ("too-long", "the run has too many context switches to shrink; hunt in a single test".to_owned())
-        }
-        Shrunk::Interrupted(_) => {
-            ("interrupted", "shrinking was interrupted; the trace is that of the hunt's run".to_owned())
-        }
-    };
-    message::say(format_args!("{sentence} ({})", output::counted(runs, "more run")));
-    let inputs = if let Shrunk::DoesNotRepeat(inputs) = shrunk { &inputs[..] } else { &[] };
-    let mut report = json!({ "verdict": verdict, "runs": runs, "inputs": inputs, "schedule": null, "cause": null });
-    let mut comparison = None;
-    if let Shrunk::Pair(pair) = shrunk {
-        (report["schedule"], comparison) = show_schedules(pair, folder, limit);
-        report["reorderings"] = super::fences::show(pair, folder, limit);
-    }
-    if let Shrunk::Decided(decided) = shrunk {
-        report["decider"] = decided::show(&decided.decider, folder, limit);
-    }
-    (report, comparison)
-}
-
-/// Prints where the bad value came from, and returns that as JSON.
-pub(super) fn show_cause(failure: Failure, folder: &Path, limit: Limit, quiet: bool) -> Value {
+/// Explains the failure, and returns that as JSON. `kept` are the files of its trace, which a simpler one may replace.
+pub(super) fn show(catch: Catch<'_>, kept: &[OsString], limit: Limit, options: &HuntArgs) -> Value {
+    let (found, folder) = (catch.found, &*catch.found.trace);
+    // The runs of a hunt read no standard input, and neither may their replays.
+    let _ = fs::File::open("/dev/null").map(rustix::stdio::dup2_stdin);
+    with_report(folder, limit.share(0.5), |report| report.places(&found.made));
     // A program that fails only its check has no failure in its trace.
-    if matches!(failure, Failure::Check(_)) {
-        return Value::Null;
-    }
-    let found = limit.within(|| cause::find(folder, &Request { deadline: limit.0, quiet, ..Request::default() }));
-    let complain = |error: &anyhow::Error| {
-        message::say(format_args!(
-            "can't show the cause: {error:#}; to try again: {}",
-            super::report::command(&["why"], folder)
-        ));
+    let find = |limit: Limit| {
+        let request = Request { deadline: limit.0, quiet: options.quiet, ..Request::default() };
+        (!matches!(found.failure, Failure::Check(_))).then(|| limit.within(|| cause::find(folder, &request)))
     };
-    let Ok(cause) = found.inspect_err(complain) else { return Value::Null };
-    cause.lines(Detail::Compact).iter().for_each(message::say);
-    cause.json()
+    let mut cause = find(limit.share(0.5));
+    show_cause(cause.as_ref(), folder);
+    let style = ProgressStyle::with_template("{spinner} looking for what the failure needs: {pos} runs");
+    let bar = super::bar(None, options.quiet).with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
+    let runs = Cell::new(0);
+    let on_trial = &|| bar.set_position(runs.replace(runs.get() + 1));
+    let (catch, on_end) = (Catch { on_trial, ..catch }, &|| bar.finish_and_clear());
+    let refined = if is_job(folder) {
+        matches::explain(catch, limit.share(0.75).0, on_end)
+    } else {
+        hunt::explain(catch, limit.share(0.75).0).map_err(Into::into).and_then(|(explanation, other_failure)| {
+            on_end();
+            let mut report = show_explanation(&explanation, catch, kept, runs.get(), limit, options)?;
+            other_failure.as_ref().inspect(|it| message::say(format_args!("there is another failure: a run {it}")));
+            report["other_failure"] = other_failure.into();
+            Ok(report)
+        })
+    };
+    on_end();
+    // An error is only reported, because the trace is worth having without more.
+    let complain = |error: &anyhow::Error| message::say(format_args!("can't find what the failure needs: {error:#}"));
+    let Ok(mut report) = refined.inspect_err(complain) else { return Value::Null };
+    // Positions are valid in one trace only.
+    if options.json && folder.join(ORIGINAL).exists() {
+        cause = find(limit);
+    }
+    let mut parts = vec![format!("that took {}", output::counted(runs.get(), "more run"))];
+    for (name, what) in [(PASSING, "the passing run"), (ORIGINAL, "the run with the [positions] above")] {
+        let path = Some(folder.join(name)).filter(|path| path.exists());
+        parts.extend(path.map(|path| format!("{what}: {}", output::command([path.as_os_str()]))));
+    }
+    message::say(parts.join("; "));
+    report["cause"] = cause.and_then(Result::ok).map(|cause| cause.json()).into();
+    report["runs"] = runs.get().into();
+    report
 }
 
-fn headline(pair: &Pair) -> String {
-    let needed = output::counted(pair.preemptions() as u64, "preemption");
-    let bound = if pair.is_minimal { "" } else { "at most " };
-    match pair.preemptions() {
-        0 => "the failure needs no preemption, only this order of the threads".to_owned(),
-        _ => format!("the failure needs {bound}{needed} of {}", pair.preemptions_before.max(pair.preemptions())),
+fn show_cause(cause: Option<&Result<Cause>>, folder: &Path) {
+    match cause {
+        Some(Ok(cause)) => cause.lines(Detail::Compact).iter().for_each(message::say),
+        Some(Err(error)) => {
+            message::say(format_args!("can't show the cause: {error:#}; to try again: {}", command(&["why"], folder)));
+        }
+        None => {}
     }
 }
 
-fn show_schedules(pair: &Pair, folder: &Path, limit: Limit) -> (Value, Option<Comparison>) {
+fn with_report<T>(folder: &Path, limit: Limit, work: impl FnOnce(Report<'_>) -> T) -> T {
+    let complain = |error: &anyhow::Error| message::say(format_args!("can't find a line: {error:#}"));
+    let scene_at = &|at: &Location| limit.within(|| Ok(scene_at(open(folder)?, at)?)).inspect_err(complain).ok();
+    work(Report { folder, scene_at, site_json: cause::json::site, on_line: message::say })
+}
+
+/// The verdict, and its sentence.
+fn verdict(explanation: &Explanation, has_passed: bool, runs: u64) -> (&'static str, String) {
+    let (verdict, sentence) = match explanation {
+        Explanation::Pair(pair) => {
+            let (verdict, sentence) = headline(&pair.cause);
+            return (verdict, if pair.is_confirmed { sentence } else { format!("unconfirmed: {sentence}") });
+        }
+        Explanation::DoesNotRepeat(inputs) if !inputs.is_empty() => {
+            return (
+                "does-not-repeat",
+                format!("the failure does not repeat with its schedule: {}", inputs.join("; ")),
+            );
+        }
+        Explanation::DoesNotRepeat(_) => {
+            ("does-not-repeat", "relive could not make the failure happen again, and found no input that differed")
+        }
+        Explanation::AlwaysFails if has_passed => (
+            "no-passing-trial",
+            "the hunt had a passing run, but no schedule passed with the inputs of the failing one",
+        ),
+        Explanation::AlwaysFails => {
+            ("always-fails", "no schedule passed, so the failure may not depend on the schedule")
+        }
+        Explanation::OutOfTime if runs >= RUNS_MAX => {
+            ("out-of-time", "no cause was confirmed within the most runs that relive makes")
+        }
+        Explanation::OutOfTime => {
+            ("out-of-time", "the time was up, so no cause is confirmed; give the hunt more --time")
+        }
+        Explanation::TooLong => ("too-long", "the run has too many context switches to shrink; hunt in a single test"),
+        Explanation::Interrupted => ("interrupted", "shrinking was interrupted; the trace is that of the hunt's run"),
+    };
+    (verdict, sentence.to_owned())
+}
+
+fn show_explanation(
+    explanation: &Explanation,
+    catch: Catch<'_>,
+    kept: &[OsString],
+    runs: u64,
+    limit: Limit,
+    options: &HuntArgs,
+) -> Result<Value> {
+    let (verdict, sentence) = verdict(explanation, catch.summary.passed > 0, runs);
+    message::say(sentence);
+    let inputs = if let Explanation::DoesNotRepeat(inputs) = explanation { &inputs[..] } else { &[] };
+    let mut report =
+        json!({ "verdict": verdict, "confirmed": false, "inputs": inputs, "schedule": null, "recipe": null });
+    let Explanation::Pair(pair) = explanation else { return Ok(report) };
+    let (folder, [failing, passing]) = (&*catch.found.trace, pair.traces());
+    [ORIGINAL, PASSING].into_iter().try_for_each(|name| private_folder::create(&folder.join(name)))?;
+    kept.iter().try_for_each(|name| fs::rename(folder.join(name), folder.join(ORIGINAL).join(name)))?;
+    keep(&failing, folder)?;
+    keep(&passing, &folder.join(PASSING))?;
+    report["confirmed"] = pair.is_confirmed.into();
+    let mut comparison = None;
+    if let hunt::Cause::Schedule(schedule) = &pair.cause {
+        (report["schedule"], comparison) = show_schedules(pair, schedule, folder, limit);
+        report["reorderings"] = fences::show(pair, folder, limit);
+    } else {
+        report["decider"] = with_report(folder, limit, |report| report.make(&pair.cause));
+        report["decider"]["passing_trace"] = folder.join(PASSING).to_string_lossy().into();
+    }
+    let save = || -> Result<()> {
+        let recipe = make_recipe(catch, (pair, folder), comparison.as_ref(), &embedded::runtime()?, limit.0)?;
+        Ok(recipe.write(&folder.join(RECIPE))?)
+    };
+    match with_spinner("trying a recipe for --again", options.quiet, || limit.within(save)) {
+        Ok(()) => {
+            message::say(format_args!("to check a fix: {}", summary::next_hunt(options, Some(folder))));
+            report["recipe"] = folder.join(RECIPE).to_string_lossy().into();
+        }
+        Err(error) => message::say(format_args!("there is no recipe for --again: {error:#}")),
+    }
+    Ok(report)
+}
+
+fn show_schedules(pair: &Pair, schedule: &BySchedule, folder: &Path, limit: Limit) -> (Value, Option<Comparison>) {
     let passing = folder.join(PASSING);
     let compared =
         || -> Result<Comparison> { Ok(compare(pair, [folder, &passing], &embedded::runtime()?, limit.for_replays())?) };
     let complain = |error: &anyhow::Error| message::say(format_args!("can't compare the two runs: {error:#}"));
     // The two runs have the same switches then.
-    let comparison = if pair.needs_buffering { None } else { limit.within(compared).inspect_err(complain).ok() };
+    let comparison = if schedule.needs_buffering { None } else { limit.within(compared).inspect_err(complain).ok() };
     let terminal = rustix::termios::tcgetwinsize(std::io::stderr());
     let columns = terminal.map_or(LOG_COLUMNS, |size| usize::from(size.ws_col).max(COLUMNS_MIN));
-    if let Some(comparison) = comparison.as_ref().filter(|it| !it.failing.is_empty() && pair.overruled_by.is_none()) {
+    if let Some(comparison) = comparison.as_ref().filter(|it| !it.failing.is_empty()) {
         comparison.side_by_side(columns - "relive: ".len()).iter().for_each(message::say);
     }
-    let schedule = json!({
-        "preemptions": pair.preemptions(), "preemptions_before": pair.preemptions_before, "minimal": pair.is_minimal,
-        "passing_trace": passing.to_string_lossy(), "steps": comparison,
+    let json = json!({
+        "preemptions": schedule.preemptions, "preemptions_before": schedule.preemptions_before,
+        "minimal": schedule.is_minimal, "passing_trace": passing.to_string_lossy(), "steps": comparison,
     });
-    (schedule, comparison)
+    (json, comparison)
 }

@@ -1,11 +1,10 @@
 //! The report of `relive hunt --why` for a failure that needs a buffered store.
 
 use crate::cause::json::link;
-use crate::{embedded, message};
+use crate::message;
 use anyhow::Result;
 use relive_debuginfo::frames;
 use relive_hunt::Pair;
-use relive_session::replay::{Allow, Replayer};
 use relive_timeline::printable;
 use relive_why::{Link, Reordering, reordering};
 use serde_json::{Value, json};
@@ -40,13 +39,7 @@ fn say(found: &Reordering) {
 pub(super) fn show(pair: &Pair, folder: &Path, limit: super::limit::Limit) -> Value {
     let mut all = Vec::new();
     for (process, ticket) in pair.buffering_runs().into_iter().rev().take(STORES_MAX) {
-        let find = || -> Result<Reordering> {
-            Ok(reordering(
-                Replayer::open(&std::fs::canonicalize(folder)?, &embedded::runtime()?, Allow::default())?,
-                process,
-                ticket,
-            )?)
-        };
+        let find = || -> Result<Reordering> { Ok(reordering(super::report::open(folder)?, process, ticket)?) };
         match limit.within(find) {
             Ok(found) => {
                 say(&found);
@@ -57,7 +50,7 @@ pub(super) fn show(pair: &Pair, folder: &Path, limit: super::limit::Limit) -> Va
             Err(error) => message::say(format_args!("can't name the buffered store: {error:#}")),
         }
     }
-    if pair.needs_buffering {
+    if !pair.buffering_runs().is_empty() {
         message::say(
             "the same schedule passes without that: a fence or a sequentially consistent store belongs between them",
         );

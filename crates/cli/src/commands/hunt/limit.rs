@@ -16,10 +16,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct Limit(pub(super) Option<Instant>);
 
 impl Limit {
-    /// When the trials of `--why` end. The last quarter of the time is left for its replays.
-    pub(super) fn for_trials(self) -> Option<Instant> {
+    /// The end of this share of the time that is left.
+    pub(super) fn share(self, share: f64) -> Self {
         let now = Instant::now();
-        self.0.map(|end| now + end.saturating_duration_since(now) / 4 * 3)
+        Self(self.0.map(|end| now + end.saturating_duration_since(now).mul_f64(share)))
     }
 
     pub(super) fn for_replays(self) -> Option<Instant> {

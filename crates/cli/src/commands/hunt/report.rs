@@ -1,17 +1,16 @@
 //! Keeps the trace of a hunt's failed run, and says what failed and how to look at it.
 
-use super::HuntArgs;
-use super::explanation::{self, Attempt};
 use super::limit::Limit;
-use super::{again, decided, matches, with_spinner};
+use super::{HuntArgs, again, explanation, with_spinner};
 use crate::detector::{self, RacesFormat};
 use crate::timeline::blocked;
 use crate::{embedded, message, output};
 use anyhow::{Context, Result};
 use relive_checkpoints::arguments::arguments_of;
 use relive_dump::describe::why_it_ends;
-use relive_hunt::again::Explained;
-use relive_hunt::{Doubt, Failure, Found, HuntOptions, Shrunk, Summary};
+use relive_hunt::report::{describe as describe_change, describe_all};
+use relive_hunt::{Catch, Doubt, Failure, Found, HuntOptions, Summary};
+use relive_processes::launch::signals::is_asked_to_end;
 use relive_processes::launch::supervise::Outcome;
 use relive_session::mpi::JobTrace;
 use relive_session::replay::{Allow, Replayer};
@@ -31,32 +30,22 @@ use std::path::{Path, PathBuf};
 /// The name of the passing run's trace in the folder of the failing one.
 pub(super) const PASSING: &str = "passing";
 
-/// What `--why` has found.
-pub(super) enum Why {
-    Schedule(Attempt),
-    Matches(Box<matches::Attempt>),
+pub(super) fn open(folder: &Path) -> Result<Replayer> {
+    Ok(Replayer::open(&fs::canonicalize(folder)?, &embedded::runtime()?, Allow::default())?)
 }
 
-/// Lists the checksums of the saved copies in `trace`. The launchers leave that out for most runs.
-fn file_copies(trace: &Path) {
+/// Moves the files of `trace` into `folder`, and returns their names.
+pub(super) fn keep(trace: &Path, folder: &Path) -> Result<Vec<OsString>> {
+    // The launchers leave out the checksums of the saved copies for most runs.
     if let Ok(cache) = embedded::cache_folder() {
         FileStore::of(trace, &cache).take_in(trace).iter().for_each(message::say);
     }
-}
-
-/// Moves `trace` to its final folder, and returns that.
-fn keep(trace: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<PathBuf> {
-    file_copies(trace);
-    let folder = match named {
-        Some(folder) => folder.to_owned(),
-        None => Store::from_environment()?.create(&options.program[0])?,
+    let move_one = |entry: io::Result<fs::DirEntry>| {
+        let name = entry?.file_name();
+        fs::rename(trace.join(&name), folder.join(&name)).map(|()| name)
     };
-    let fail = || format!("move the trace to {}", folder.display());
-    for entry in fs::read_dir(trace).with_context(fail)? {
-        let entry = entry.with_context(fail)?;
-        fs::rename(entry.path(), folder.join(entry.file_name())).with_context(fail)?;
-    }
-    Ok(folder)
+    let moved = fs::read_dir(trace).and_then(|entries| entries.map(move_one).collect());
+    moved.with_context(|| format!("move the trace to {}", folder.display()))
 }
 
 fn show_output([stdout, stderr]: &[PathBuf; 2], options: &HuntArgs) -> Result<()> {
@@ -89,9 +78,9 @@ pub(super) fn command(words: &[&str], folder: &Path) -> String {
     output::command(["relive"].iter().chain(words).map(OsStr::new).chain([folder.as_os_str()]))
 }
 
-/// Names the process in which the failure began, unless that is the first. Returns its number and its JSON.
-fn name_process(folder: &Path, locks: Option<&Report>, limit: Limit) -> Option<(u32, Value)> {
-    let replayer = Replayer::open(folder, &embedded::runtime().ok()?, Allow::default()).ok()?;
+/// The number of the process in which the failure began, a sentence about it, and its JSON.
+fn name_process(folder: &Path, locks: Option<&Report>, limit: Limit) -> Option<(u32, String, Value)> {
+    let replayer = open(folder).ok()?;
     let process = match locks.and_then(Report::deadlocked_process) {
         Some(number) => describe_process(replayer.recording(), folder, number)?,
         None => failed_process(replayer.recording(), folder)?,
@@ -100,12 +89,10 @@ fn name_process(folder: &Path, locks: Option<&Report>, limit: Limit) -> Option<(
     let arguments = process.arguments.or_else(|| limit.within(|| Ok(arguments_of(replayer, number)?)).ok());
     let arguments = arguments.unwrap_or_else(|| process.program.iter().map(OsString::from).collect());
     let ending = process.outcome.map_or("did not end".to_owned(), Outcome::describe);
-    if number != 0 {
-        let words = printable(output::command(arguments.iter().map(AsRef::as_ref)));
-        message::say(format_args!("process {number} {ending}: {words}"));
-    }
+    let sentence =
+        format!("process {number} {ending}: {}", printable(output::command(arguments.iter().map(AsRef::as_ref))));
     let arguments: Vec<_> = arguments.iter().map(|word| word.to_string_lossy()).collect();
-    Some((number, json!({ "number": number, "arguments": arguments, "ending": ending })))
+    Some((number, sentence, json!({ "number": number, "arguments": arguments, "ending": ending })))
 }
 
 /// Names the rank that failed first, if `folder` holds a job that has one.
@@ -113,12 +100,6 @@ fn name_rank(folder: &Path) -> Option<u32> {
     let trace = JobTrace::open(folder).ok()?;
     message::say(relive_dump::describe::first_failure(&trace)?);
     trace.failed_first().map(|(rank, _)| rank)
-}
-
-/// Whether a process had relive's heap, which is the one that poisons. At the syscall level none has.
-fn uses_own_heap(folder: &Path) -> bool {
-    let replayer = embedded::runtime().ok().and_then(|runtime| Replayer::open(folder, &runtime, Allow::default()).ok());
-    replayer.is_none_or(|replayer| detector::has_analysable_process(replayer.recording()))
 }
 
 fn show_doubt(doubt: Doubt, failure: Failure) -> Value {
@@ -142,105 +123,91 @@ fn show_races(folder: &Path, options: &HuntArgs) -> Result<Value> {
     Ok(serde_json::from_str(&report.json())?)
 }
 
-/// A hunt that has found a failure.
-#[derive(Clone, Copy)]
-pub(super) struct Catch<'a> {
-    pub(super) settings: &'a HuntOptions<'a>,
-    pub(super) summary: &'a Summary,
-    pub(super) found: &'a Found,
-}
-
-fn show_why(why: &Why, catch: Catch<'_>, trace: &Path, limit: Limit, options: &HuntArgs) -> Value {
-    let Catch { settings, summary, found } = catch;
-    let attempt = match why {
-        Why::Schedule(attempt) => attempt,
-        Why::Matches(attempt) => return attempt.show(found.failure, trace, limit, options.quiet),
-    };
-    let (mut report, comparison) = explanation::show(attempt, trace, limit);
-    let shrunk = &attempt.shrunk;
-    let explained = Explained { options: settings, summary, found, shrunk, comparison: comparison.as_ref(), trace };
-    // The recipe gets the remaining time first, because `relive why` can still find the cause after the hunt.
-    let saved = shrunk.runs().map(|_| again::save(explained, limit, options));
-    if !matches!(shrunk, Shrunk::Interrupted(_)) {
-        report["cause"] = explanation::show_cause(found.failure, trace, limit, options.quiet);
+/// Prints how the run has failed and what relive had done to it, and returns that as JSON.
+fn show_failure(found: &Found, locks: Option<&Report>, options: &HuntArgs) -> Value {
+    // The kind of a job's hang has always been `timeout`.
+    let (kind, what) = describe(found.failure, locks.filter(|_| !is_job(&found.trace)), options);
+    let (run, seed, strategy) = (found.run, found.chaos.seed, &found.chaos.strategy);
+    // Only relive's heap poisons, and no process at the syscall level has that.
+    let has_own_heap = || open(&found.trace).ok().is_none_or(|it| detector::has_analysable_process(it.recording()));
+    let poisoned = if found.chaos.poisons && has_own_heap() { ", freed memory poisoned" } else { "" };
+    let slowed =
+        found.chaos.clock_divisor.map(|divisor| format!(", clocks {divisor} times slower")).unwrap_or_default();
+    message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy}{poisoned}{slowed})"));
+    if !found.made.is_empty() && !options.why {
+        let changes = describe_all(&found.made);
+        message::say(format_args!(
+            "relive gave that run {changes}; --why shows where, and whether the failure needs that"
+        ));
     }
-    if shrunk.runs().is_some() {
-        message::say(format_args!("the passing run: {}", output::command([trace.join(PASSING).as_os_str()])));
+    if let Some(recording) = Recording::open(&found.trace).ok().filter(Recording::ends_early) {
+        message::say(format_args!("the recording ends before the run did: {}", why_it_ends(&recording, None)));
     }
-    report["recipe"] = saved.and_then(|saved| again::report_saved(saved, trace, options)).into();
-    report
-}
-
-/// Keeps the two traces of an explanation, or else that of `found`, and shows the failing run's output.
-fn keep_all(found: &Found, why: Option<&Why>, named: Option<&Path>, options: &HuntArgs) -> Result<PathBuf> {
-    let (folder, output) = if let Some(Why::Schedule(attempt)) = why
-        && let Some(([failing, passing], output)) = attempt.shrunk.runs()
-    {
-        file_copies(&passing);
-        fs::rename(passing, failing.join(PASSING)).context("move the trace of the passing run")?;
-        (keep(&failing, named, options)?, output)
-    } else {
-        (keep(&found.trace, named, options)?, found.output.clone())
-    };
-    show_output(&output, options)?;
-    Ok(folder)
+    let changes: Value = found.made.iter().map(describe_change).collect();
+    json!({ "run": run, "kind": kind, "description": what, "seed": seed, "strategy": strategy, "changes": changes })
 }
 
 /// Returns the failure's description for `--json`.
 pub(super) fn keep_and_report(
-    catch: Catch<'_>,
-    why: Option<&Why>,
+    settings: &HuntOptions<'_>,
+    summary: &Summary,
+    mut found: Found,
     named: Option<&Path>,
     limit: Limit,
     options: &HuntArgs,
 ) -> Result<Value> {
-    let found = catch.found;
-    let folder = keep_all(found, why, named, options)?;
+    let folder =
+        &named.map_or_else(|| Store::from_environment()?.create(&options.program[0]), |it| Ok(it.to_owned()))?;
+    let kept = keep(&found.trace, folder)?;
+    found.trace.clone_from(folder);
+    show_output(&found.output, options)?;
     let is_hang = matches!(found.failure, Failure::Deadlock | Failure::Timeout);
-    let replay = || limit.within(|| blocked::report(&folder, Allow::default()));
-    let replayed = is_hang.then(|| with_spinner("replaying the run that hung", options.quiet, replay));
-    let locks = replayed.as_ref().and_then(|report| report.as_ref().ok());
-    // The kind of a job's hang has always been `timeout`.
-    let (kind, what) = describe(found.failure, if is_job(&folder) { None } else { locks }, options);
-    let (run, seed, strategy) = (found.run, found.chaos.seed, &found.chaos.strategy);
-    let poisoned = if found.chaos.poisons && uses_own_heap(&folder) { ", freed memory poisoned" } else { "" };
-    let slowed =
-        found.chaos.clock_divisor.map(|divisor| format!(", clocks {divisor} times slower")).unwrap_or_default();
-    message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy}{poisoned}{slowed})"));
-    let changes = decided::mention(&found.made, why.is_some());
-    catch.settings.again.inspect(|it| again::report_failure(it.recipe, found.failure, catch.summary));
-    let is_decided = matches!(why, Some(Why::Schedule(Attempt { shrunk: Shrunk::Decided(_), .. })));
-    let own_cost = match found.doubt {
-        Some(doubt) if kind != "deadlock" && !is_decided => show_doubt(doubt, found.failure),
-        _ => Value::Null,
-    };
-    if let Some(recording) = Recording::open(&folder).ok().filter(Recording::ends_early) {
-        message::say(format_args!("the recording ends before the run did: {}", why_it_ends(&recording, None)));
+    let replay = || limit.within(|| blocked::report(folder, Allow::default()));
+    let replay = || is_hang.then(|| with_spinner("replaying the run that hung", options.quiet, replay)).transpose();
+    let mut locks = replay();
+    let mut report = show_failure(&found, locks.as_ref().ok().and_then(Option::as_ref), options);
+    settings.again.inspect(|it| again::report_failure(it.recipe, found.failure, summary));
+    let mut process = name_process(folder, locks.as_ref().ok().and_then(Option::as_ref), limit);
+    process.iter().filter(|(number, ..)| *number != 0).for_each(|(_, sentence, _)| message::say(sentence));
+    let rank = name_rank(folder);
+    let mut why = Value::Null;
+    if options.why && found.failure != Failure::Race && !is_asked_to_end() {
+        why = explanation::show(
+            Catch { options: settings, summary, found: &found, on_trial: &|| {} },
+            &kept,
+            limit,
+            options,
+        );
+    } else if let Ok(Some(locks)) = &locks {
+        locks.blocked_text().lines().for_each(message::say);
     }
-    let (number, process) = name_process(&folder, locks, limit).unwrap_or_default();
-    let rank = name_rank(&folder);
-    let why = why.map(|why| show_why(why, catch, &folder, limit, options));
-    match &replayed {
-        Some(Ok(report)) if why.is_none() => report.blocked_text().lines().for_each(message::say),
-        Some(Err(error)) => message::say(format_args!(
-            "can't tell where the threads wait: {error:#}; to try again: {}",
-            command(&["locks"], &folder)
-        )),
-        _ => {}
+    if let Err(error) = &locks {
+        let again = command(&["locks"], folder);
+        message::say(format_args!("can't tell where the threads wait: {error:#}; to try again: {again}"));
     }
-    let races = (found.failure == Failure::Race).then(|| show_races(&folder, options)).transpose()?;
+    // The trace may be a simpler one now, with other numbers.
+    if folder.join(PASSING).exists() && rank.is_none() && (options.json || process.as_ref().is_some_and(|it| it.0 != 0))
+    {
+        locks = replay();
+        process = name_process(folder, locks.as_ref().ok().and_then(Option::as_ref), limit);
+    }
+    let has_doubt = report["kind"] != "deadlock" && why["decider"].is_null();
+    let own_cost = found.doubt.filter(|_| has_doubt).map(|doubt| show_doubt(doubt, found.failure));
+    let races = (found.failure == Failure::Race).then(|| show_races(folder, options)).transpose()?;
+    let (number, _, process) = process.unwrap_or_default();
     let debug = match number {
-        _ if let Some(rank) = rank => command(&["replay", "--gdb", "--rank", &rank.to_string()], &folder),
-        _ if races.is_some() => command(&["replay", "--gdb", "--at-race", "1"], &folder),
-        0 => command(&["replay", "--gdb"], &folder),
-        _ => command(&["replay", "--gdb", "--process", &number.to_string()], &folder),
+        _ if let Some(rank) = rank => command(&["replay", "--gdb", "--rank", &rank.to_string()], folder),
+        _ if races.is_some() => command(&["replay", "--gdb", "--at-race", "1"], folder),
+        0 => command(&["replay", "--gdb"], folder),
+        _ => command(&["replay", "--gdb", "--process", &number.to_string()], folder),
     };
-    let replay = command(&["replay"], &folder);
+    let replay = command(&["replay"], folder);
     message::say(format_args!("to debug it: {debug}"));
     message::say(format_args!("to replay it: {replay}"));
-    Ok(json!({
-        "run": run, "kind": kind, "description": what, "seed": seed, "strategy": strategy,
-        "trace": folder.to_string_lossy(), "replay": replay, "debug": debug, "process": process, "rank": rank, "locks": locks,
-        "races": races, "why": why, "own_cost": own_cost, "changes": changes,
-    }))
+    let more = json!({
+        "trace": folder.to_string_lossy(), "replay": replay, "debug": debug, "process": process, "rank": rank,
+        "locks": locks.ok(), "races": races, "why": why, "own_cost": own_cost,
+    });
+    report.as_object_mut().zip(more.as_object()).map(|(report, more)| report.extend(more.clone())).expect("objects");
+    Ok(report)
 }

@@ -28,6 +28,15 @@ pub(super) fn report_no_failure(summary: &Summary, seconds: f64, options: &HuntA
     mention_races(summary, options);
 }
 
+pub(super) fn report_native_failures(summary: &Summary) {
+    let (failures, runs) = (&summary.native_failures, output::counted(summary.native_runs, "run"));
+    message::say(format_args!("without relive, {} of {runs} failed; the first {}", failures.len(), failures[0]));
+    message::say(format_args!(
+        "no recorded run failed in {}, so there is no trace; hunt for longer, or loop over `relive record --keep-failed`",
+        summary.passed
+    ));
+}
+
 fn mention_untried(summary: &Summary, options: &HuntArgs) {
     if !summary.longest_stall.is_zero() {
         message::say(format_args!("the longest stall was {}", length(summary.longest_stall)));

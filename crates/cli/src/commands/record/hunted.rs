@@ -29,6 +29,8 @@ pub(super) fn run(options: &RecordArgs) -> Result<u8> {
         }
         is_first = false;
         let recorded = record_run(&options, Path::new(&request.trace), &memory)?;
+        // A server of this run would meet the next one.
+        recorded.cut_off.iter().for_each(|process| relive_hunt::end_process(process.pid));
         if recorded.incomplete.is_some() || recorded.may_have_left_processes {
             return Ok(recorded.outcome.exit_status());
         }

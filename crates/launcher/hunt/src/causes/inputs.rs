@@ -1,22 +1,27 @@
-//! Proves that random bytes or the time of day decide a failure, and finds the reading that does.
+//! Finds the random bytes or the time of day that decide a failure, and the one reading that does.
 //!
-//! With the inputs of the failed run, every schedule must fail. With one reading changed, every schedule must pass.
+//! With the inputs of the failed run, every schedule must fail.
 
-use super::{Decided, Decider, unless_stopped};
-use crate::recorder::{Inputs, Recorder};
-use crate::script::Reading;
-use crate::trials::{Stop, Verdict};
+use super::{Cause, Explanation, Limits};
+use crate::experiments::minimise::least;
+use crate::experiments::sequential::Evidence;
+use crate::experiments::{Experiment, RUNS_MAX, Stop, Trial, Trials, Verdict};
+use crate::runs::script::{Given, Reading};
 use fastrand::Rng;
 use relive_session::record::Steering;
+use relive_trace::recording::Recording;
 use relive_trace::script::source;
 use relive_trace::stalls::{Kind, Visit};
+use std::collections::HashMap;
+use std::rc::Rc;
 
-/// The schedules under which a verdict must hold besides the plain one: two of PCT, and a random walk.
-const SCHEDULES: [Steering; 3] = [Steering::OtherSeed(0), Steering::OtherSeed(4), Steering::OtherSeed(1)];
+/// The schedules that the trials have in turn: the plain one, a random walk, and two of PCT.
+const SCHEDULES: [Steering; 4] =
+    [Steering::Plain, Steering::OtherSeed(0), Steering::OtherSeed(1), Steering::OtherSeed(4)];
 /// The most processes whose random bytes are tried besides the failed one's.
 const OTHERS_MAX: usize = 4;
 /// By how many nanoseconds each variant moves the clocks on. The small steps come first, because they break no limit.
-pub(super) const SHIFTS: [u64; 8] = [
+const SHIFTS: [u64; 8] = [
     500_300_700,
     251_234_567,
     777_777_777,
@@ -38,6 +43,8 @@ pub enum Source {
     AtRandom,
     /// The time stamp counter.
     TimeStamp,
+    /// All clocks, by the times between their readings.
+    Durations,
 }
 
 impl Source {
@@ -47,21 +54,20 @@ impl Source {
         match self {
             Self::Random => &[source::RANDOM],
             Self::WallClock => &source::WALL_CLOCKS,
-            Self::AtRandom => &[],
+            Self::AtRandom | Self::Durations => &[],
             Self::TimeStamp => &[source::TIME_STAMP],
         }
     }
 
-    fn readings(self, inputs: &Inputs) -> Vec<Reading> {
+    fn readings(self, inputs: &Experiment) -> Vec<Reading> {
         let all = inputs.given.iter().flat_map(|given| &given.readings);
         all.filter(|reading| self.ids().contains(&reading.source)).copied().collect()
     }
 
     /// Gives this source other values, except for its first `kept` readings.
-    fn varied(self, mut inputs: Inputs, variant: usize, kept: usize) -> Inputs {
-        let shift = SHIFTS[variant];
+    fn varied(self, mut inputs: Experiment, shift: u64, kept: usize) -> Experiment {
         if self == Self::AtRandom {
-            inputs.at_random = Some(format!("{:032x}", Rng::with_seed(shift).u128(..)));
+            inputs.plan.random = Some(format!("{:032x}", Rng::with_seed(shift).u128(..)));
         }
         let all = inputs.given.iter_mut().flat_map(|given| &mut given.readings);
         for reading in all.filter(|reading| self.ids().contains(&reading.source)).skip(kept) {
@@ -85,68 +91,67 @@ pub struct ByInput {
     pub stall_at: Option<Visit>,
 }
 
-/// Whether each schedule passes with `varied` and then fails with `inputs`. A failure comes last, because the program may
-/// have changed its files so that all runs pass.
-fn decides(recorder: &mut Recorder<'_>, inputs: &Inputs, varied: &Inputs) -> Result<bool, Stop> {
-    for (round, steering) in SCHEDULES.into_iter().enumerate() {
-        for (inputs, verdict) in [(varied, Verdict::Passes), (inputs, Verdict::Fails)] {
-            match recorder.log(steering, inputs, &[]) {
-                Ok(logged) if logged.verdict == verdict => {}
-                Ok(_) => return Ok(false),
-                // Four runs have failed by now, and four have passed.
-                Err(Stop::OutOfTime) if round > 1 => return Ok(true),
-                Err(stop) => return Err(stop),
-            }
+fn by_source(source: Source, evidence: Evidence) -> Explanation {
+    Explanation::of(evidence, Cause::Input(Box::new(ByInput { source, reading: None, next: None, stall_at: None })))
+}
+
+fn all_varied(inputs: &Experiment, sources: &[Source], shift: u64) -> Experiment {
+    sources.iter().fold(inputs.clone(), |inputs, source| source.varied(inputs, shift, 0))
+}
+
+pub(super) fn of_failed_process(trials: &mut Trials<'_>, _: Limits) -> Result<Explanation, Stop> {
+    explain_by(trials, &trials.found.with_inputs(&Source::ALL.map(Source::ids).concat()))
+}
+
+/// Tries the random bytes of the latest readers. A test may only check what its child has printed.
+pub(super) fn of_other_processes(trials: &mut Trials<'_>, _: Limits) -> Result<Explanation, Stop> {
+    let found = trials.found;
+    let others = (0..).zip(&found.process_keys).filter(|&(number, _)| number != found.process);
+    let mut keys: HashMap<u64, u64> = others.map(|(_, &key)| (source::tag(key, source::RANDOM), key)).collect();
+    let readers = found.inputs.iter().rev().filter_map(|[tag, _]| keys.remove(tag));
+    let given = readers.map(|key| Given::of(&found.inputs, key, vec![source::RANDOM]));
+    // glibc's `malloc` reads one word in every program.
+    for given in given.filter(|given| given.readings.len() > 1).take(OTHERS_MAX) {
+        if let pair @ Explanation::Pair(_) =
+            explain_by(trials, &Experiment { given: Some(given), ..found.with_inputs(&[]) })?
+        {
+            return Ok(pair);
         }
     }
-    Ok(true)
+    Ok(Explanation::NONE)
 }
 
-fn verdict(recorder: &mut Recorder<'_>, inputs: &Inputs) -> Result<Verdict, Stop> {
-    Ok(recorder.log(Steering::Plain, inputs, &[])?.verdict)
-}
-
-pub(super) fn all_varied(inputs: &Inputs, sources: &[Source], variant: usize) -> Inputs {
-    sources.iter().fold(inputs.clone(), |inputs, source| source.varied(inputs, variant, 0))
-}
-
-/// Explains the failure by an input of the process that has failed.
-pub(super) fn explain(recorder: &mut Recorder<'_>) -> Result<Option<Box<Decided>>, Stop> {
-    let inputs = recorder.inputs_from(&Source::ALL.map(Source::ids).concat());
-    explain_by(recorder, &inputs)
-}
-
-/// The same for the random bytes of the other processes. A test may only check what its child has printed.
-pub(super) fn explain_by_others(recorder: &mut Recorder<'_>) -> Result<Option<Box<Decided>>, Stop> {
-    for inputs in recorder.random_inputs_of_others().iter().take(OTHERS_MAX) {
-        if let Some(decided) = explain_by(recorder, inputs)? {
-            return Ok(Some(decided));
-        }
-    }
-    Ok(None)
-}
-
-fn explain_by(recorder: &mut Recorder<'_>, inputs: &Inputs) -> Result<Option<Box<Decided>>, Stop> {
-    let failing = recorder.log(Steering::Plain, inputs, &[])?;
-    if failing.verdict != Verdict::Fails || recorder.log(SCHEDULES[2], inputs, &[])?.verdict != Verdict::Fails {
-        return Ok(None);
+fn explain_by(trials: &mut Trials<'_>, given: &Experiment) -> Result<Explanation, Stop> {
+    if !trials.has(given, Verdict::Fails)? || !trials.has(&given.steered(SCHEDULES[2]), Verdict::Fails)? {
+        return Ok(Explanation::NONE);
     }
     let mut sources = Source::ALL.to_vec();
-    sources.retain(|&source| source == Source::AtRandom || !source.readings(inputs).is_empty());
-    let Some(variant) = recorder.with_half_the_time(|recorder| passing_variant(recorder, inputs, &sources))? else {
-        return Ok(None);
-    };
-    for source in sources {
-        let varied = source.varied(inputs.clone(), variant, 0);
-        let passing = recorder.log(Steering::Plain, &varied, &[])?;
-        if passing.verdict == Verdict::Passes && decides(recorder, inputs, &varied)? {
-            let narrowed = unless_stopped(narrow(recorder, inputs, source, variant))?;
-            let decider = Decider::Input(ByInput { source, reading: None, next: None, stall_at: None });
-            let whole = Decided { decider, failing: failing.files, passing: passing.files };
-            return Ok(Some(Box::new(narrowed.unwrap_or(whole))));
+    sources.retain(|&source| source == Source::AtRandom || !source.readings(given).is_empty());
+    let passing_shift = trials.within(0.5, RUNS_MAX, |trials| {
+        for shift in SHIFTS {
+            if trials.has(&all_varied(given, &sources, shift), Verdict::Passes)? {
+                return Ok(Some(shift));
+            }
+        }
+        Ok(None)
+    })?;
+    for (shift, source) in
+        passing_shift.flatten().into_iter().flat_map(|shift| sources.iter().map(move |&it| (shift, it)))
+    {
+        let varied = source.varied(given.clone(), shift, 0);
+        let in_turn = |trials: &mut Trials<'_>, is_with, round: u32| {
+            let steering = SCHEDULES[round as usize % SCHEDULES.len()];
+            Ok(Rc::new(trials.run(&if is_with { given } else { &varied }.steered(steering))?))
+        };
+        if trials.first(2, &varied, Verdict::Passes)?.is_some()
+            && let Some(evidence) = trials.compare_by(None, in_turn)?.filter(|it| !it.tally.needs_luck())
+        {
+            trials.repeats = evidence.tally.repeats();
+            let narrowed = trials.within(1.0, RUNS_MAX, |trials| narrow(trials, given, source, shift))?.flatten();
+            return Ok(narrowed.unwrap_or_else(|| by_source(source, evidence)));
         }
     }
-    Ok(None)
+    Ok(Explanation::NONE)
 }
 
 /// The last visit at which the thread of `reading` was about to read the wall clock.
@@ -155,50 +160,88 @@ fn wall_clock_before(visits: &[Visit], reading: &Visit) -> Option<Visit> {
     earlier.filter(|it| it.kind == Kind::WallClock && it.location.thread == reading.location.thread).last().copied()
 }
 
-fn passing_variant(recorder: &mut Recorder<'_>, inputs: &Inputs, sources: &[Source]) -> Result<Option<usize>, Stop> {
-    for variant in 0..SHIFTS.len() {
-        if verdict(recorder, &all_varied(inputs, sources, variant))? == Verdict::Passes {
-            return Ok(Some(variant));
-        }
-    }
-    Ok(None)
-}
-
 /// Bisects for the number of readings that must keep their values. The last of those decides.
 fn narrow(
-    recorder: &mut Recorder<'_>,
-    inputs: &Inputs,
+    trials: &mut Trials<'_>,
+    given: &Experiment,
     source: Source,
-    variant: usize,
-) -> Result<Option<Decided>, Stop> {
+    shift: u64,
+) -> Result<Option<Explanation>, Stop> {
     const SECOND: u64 = 1_000_000_000;
-    let readings = source.readings(inputs);
-    if readings.is_empty() {
+    let readings = source.readings(given);
+    let Some(last) = readings.len().checked_sub(1) else { return Ok(None) };
+    let keeping = |kept| source.varied(given.clone(), shift, kept);
+    let index = least(last, |last| Ok(trials.insist(&keeping(last + 1), Verdict::Fails)?.verdict == Verdict::Fails))?;
+    let tested = trials.compare(&keeping(index + 1), &keeping(index))?;
+    let Some(evidence) = tested.filter(|it| it.is_confirmed && it.passing.verdict == Verdict::Passes) else {
         return Ok(None);
-    }
-    let keeping = |kept| source.varied(inputs.clone(), variant, kept);
-    let mut kept = 0..readings.len();
-    while kept.len() > 1 {
-        let middle = kept.start.midpoint(kept.end);
-        match verdict(recorder, &keeping(middle))? {
-            Verdict::Fails => kept.end = middle,
-            Verdict::Passes | Verdict::FailsDifferently => kept.start = middle,
-        }
-    }
-    let failing = recorder.log(Steering::Plain, &keeping(kept.end), &[])?;
-    let passing = recorder.log(Steering::Plain, &keeping(kept.start), &[])?;
-    if (failing.verdict, passing.verdict) != (Verdict::Fails, Verdict::Passes) {
-        return Ok(None);
-    }
+    };
     let is_reading = |visit: &&Visit| visit.kind == Kind::Input && source.ids().contains(&(visit.object as usize));
-    let mut visits = failing.visits.iter().filter(is_reading).skip(kept.start).copied();
-    let value = readings[kept.start].value;
-    let reading = visits.next().zip(Some([value, source.readings(&keeping(0))[kept.start].value]));
+    let mut visits = evidence.failing.visits.iter().filter(is_reading).skip(index).copied();
+    let value = readings[index].value;
+    let reading = visits.next().zip(Some([value, source.readings(&keeping(0))[index].value]));
     let ends_second =
         |&next: &u64| source == Source::WallClock && next / SECOND > value / SECOND && next - value < SECOND;
-    let next = readings.get(kept.end).map(|next| next.value).filter(ends_second).and(visits.next());
+    let next = readings.get(index + 1).map(|next| next.value).filter(ends_second).and(visits.next());
     let later = next.or(reading.map(|(visit, _)| visit));
-    let stall_at = later.and_then(|later| wall_clock_before(&failing.visits, &later));
-    let decider = Decider::Input(ByInput { source, reading, next, stall_at });
-    Ok(Some(Decided { decider, failing: failing.files, passing: passing.files }))
+    let stall_at = later.and_then(|later| wall_clock_before(&evidence.failing.visits, &later));
+    Ok(Some(Explanation::of(evidence, Cause::Input(Box::new(ByInput { source, reading, next, stall_at })))))
+}
+
+/// Go's scheduler acts on the time, and each of its threads has its own generator of random numbers.
+fn may_be_go(trials: &Trials<'_>) -> bool {
+    Recording::open(&trials.found.trace).is_ok_and(|it| it.is_at_syscall_level(trials.found.process))
+}
+
+/// Blames `source` if `given`, which has `verdict`, has the other one with the inputs of `other`.
+fn turns(
+    trials: &mut Trials<'_>,
+    [given, other]: [&Experiment; 2],
+    verdict: Verdict,
+    source: Source,
+) -> Result<Option<Explanation>, Stop> {
+    let (opposite, with, without) =
+        if verdict == Verdict::Fails { (Verdict::Passes, given, other) } else { (Verdict::Fails, other, given) };
+    let tested = trials.within(0.5, RUNS_MAX, |trials| {
+        if trials.has(other, opposite)? { trials.compare(with, without) } else { Ok(None) }
+    })?;
+    Ok(tested
+        .flatten()
+        .filter(|it| it.is_confirmed && !it.tally.needs_luck())
+        .map(|evidence| by_source(source, evidence)))
+}
+
+/// Tests whether a script that has `verdict` with the times of the failed run has the other one with the real clocks.
+pub(super) fn by_durations(
+    trials: &mut Trials<'_>,
+    given: &Experiment,
+    verdict: Verdict,
+) -> Result<Option<Explanation>, Stop> {
+    let mut real = given.clone();
+    let has_times = |it: &&mut Given| it.readings.iter().any(|reading| reading.source != source::RANDOM);
+    let Some(values) = real.given.as_mut().filter(has_times).filter(|_| !may_be_go(trials)) else { return Ok(None) };
+    values.sources = vec![source::RANDOM];
+    turns(trials, [given, &real], verdict, Source::Durations)
+}
+
+/// Tests whether two schedules differ only in which thread gets which time, or which random number.
+pub(super) fn overrule(
+    trials: &mut Trials<'_>,
+    base: &Experiment,
+    passing: &Trial,
+    preemptions: usize,
+) -> Result<Option<Explanation>, Stop> {
+    let given = match preemptions {
+        0 => base.with_script(&passing.thread_runs),
+        _ if may_be_go(trials) => base.with_script(&[]),
+        _ => return Ok(None),
+    };
+    let mut overruled = by_durations(trials, &given, Verdict::Passes)?;
+    for shift in SHIFTS {
+        if overruled.is_none() {
+            let varied = all_varied(&given, &[Source::Random, Source::AtRandom, Source::TimeStamp], shift);
+            overruled = turns(trials, [&given, &varied], Verdict::Passes, Source::Random)?;
+        }
+    }
+    Ok(overruled)
 }

@@ -3,7 +3,7 @@
 use relive_trace::control::scheduler::strategy;
 
 /// Successive seeds repeat their strategies after this many.
-pub const SEED_PERIOD: u64 = 32;
+const SEED_PERIOD: u64 = 32;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Strategy {

@@ -213,11 +213,13 @@ impl Stall {
     fn at(thread: &Thread, code: u64, visit: Visit) -> Option<Self> {
         let mut arrival = Arrival::new(thread, code, visit)?;
         let (index, action) = arrival.planned?;
+        let left_ns = || SECOND - now(source::REALTIME) % SECOND + super::inputs::COARSE_NS;
         let length_ns = match action {
             Action::Stall(length_ns) => length_ns,
-            Action::EndSecond(most_ns) => {
-                let left_ns = SECOND - now(source::REALTIME) % SECOND + super::inputs::COARSE_NS;
-                (left_ns <= most_ns).then_some(left_ns)?
+            Action::EndSecond(most_ns) => Some(left_ns()).filter(|&left_ns| left_ns <= most_ns)?,
+            Action::SkipSecond => {
+                policy::chaos().wall_clock_offset_ns.fetch_add(left_ns(), Relaxed);
+                return None;
             }
             Action::ShortRead(_) | Action::Reorder(_) => return None,
         };

@@ -153,8 +153,9 @@ fn a_handler_runs_before_a_read_returns_what_its_sender_wrote_later() {
 fn a_stalled_process_gets_its_signals_and_each_run_replays() {
     let sandbox = with_guest("hunt/timing/signals.c");
     for name in ["handled", "polled", "killed", "exits"] {
-        let (status, result) =
-            hunt(&sandbox, &format!("-n 30 --check '$RELIVE replay found/.hunt*/*.trace' ./program {name}"));
+        // A native run has no trace.
+        let check = "test -f found/.hunt*/native.stdout || $RELIVE replay found/.hunt*/*.trace";
+        let (status, result) = hunt(&sandbox, &format!("-n 30 --check '{check}' ./program {name}"));
         assert!(status == Some(0) && result["longest_stall"].as_f64() > Some(0.0), "{name}: {result}");
     }
 }

@@ -1,12 +1,13 @@
 //! Says where a system call takes times and returns them, and by which clock, so that the parent module converts them.
 
 use super::timers::Clock;
+use crate::state::checked_memory;
 use relive_sys::linux::constants::TIMER_ABSTIME;
 use relive_sys::linux::constants::futex::{CLOCK_REALTIME, LOCK_PI, LOCK_PI2, WAIT, WAIT_BITSET, WAIT_REQUEUE_PI};
 use relive_sys::linux::constants::neg_errno::EINTR;
 use relive_sys::linux::syscall::number::{
-    FUTEX, FUTEX_WAIT, MQ_TIMEDSEND, NANOSLEEP, RECVMMSG, RT_SIGTIMEDWAIT, SEMTIMEDOP, SETITIMER, TIMER_SETTIME,
-    TIMERFD_SETTIME,
+    FUTEX, FUTEX_WAIT, GETSOCKOPT, MQ_TIMEDSEND, NANOSLEEP, RECVMMSG, RT_SIGTIMEDWAIT, SEMTIMEDOP, SETITIMER,
+    SETSOCKOPT, TIMER_SETTIME, TIMERFD_SETTIME,
 };
 use relive_syscall_table::{Call, Timeout};
 use relive_trace::script::source;
@@ -22,6 +23,18 @@ const TIMERFD_GETTIME: usize = number_of("timerfd_gettime");
 
 const fn number_of(name: &str) -> usize {
     relive_syscall_table::number_of(name).expect("no system call has this name")
+}
+
+/// Whether the option is `SO_RCVTIMEO` or `SO_SNDTIMEO`.
+fn is_socket_timeout(arguments: &[usize; 6]) -> bool {
+    const SOL_SOCKET: u32 = 1;
+    arguments[1] as u32 == SOL_SOCKET && matches!(arguments[2] as u32, 20 | 21)
+}
+
+/// Whether the `socklen_t` at `length` is that of a `struct timeval`.
+fn has_whole_pair(length: usize) -> bool {
+    let mut bytes = [0; 4];
+    checked_memory::read(length, &mut bytes) && u32::from_ne_bytes(bytes) as usize == super::PAIR_BYTES
 }
 
 /// The `struct timespec`s or `struct timeval`s that a call takes.
@@ -69,6 +82,9 @@ impl Given {
             RT_SIGTIMEDWAIT => Self::length(2),
             SEMTIMEDOP => Self::length(3),
             RECVMMSG => Self::length(4),
+            SETSOCKOPT if is_socket_timeout(arguments) && arguments[4] as u32 as usize == super::PAIR_BYTES => {
+                Self { unit_ns: MICROSECOND, ..Self::length(3) }
+            }
             _ => match row.timeout? {
                 Timeout::Milliseconds(_) => return None,
                 Timeout::Timeval(time) => Self { unit_ns: MICROSECOND, ..Self::length(time.into()) },
@@ -93,6 +109,7 @@ impl Remaining {
         let (argument, count, unit_ns) = match (number, result) {
             (NANOSLEEP, EINTR) => (1, 1, 1),
             (CLOCK_NANOSLEEP, EINTR) if arguments[1] & TIMER_ABSTIME == 0 => (3, 1, 1),
+            (GETSOCKOPT, 0) if is_socket_timeout(arguments) && has_whole_pair(arguments[4]) => (3, 1, MICROSECOND),
             (GETITIMER, 0) => (1, 2, MICROSECOND),
             (SETITIMER, 0) => (2, 2, MICROSECOND),
             (TIMER_GETTIME | TIMERFD_GETTIME, 0) => (1, 2, 1),

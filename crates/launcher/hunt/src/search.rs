@@ -1,0 +1,212 @@
+//! Makes runs until one fails. They can go in parallel, and a few of those that pass go through the race detector.
+
+mod budget;
+mod control;
+
+use crate::experiments::Stop;
+use crate::experiments::identity::Identity;
+use crate::generators::Planner;
+use crate::generators::findings::Conclusion;
+use crate::runners::KnownSigns;
+use crate::runs::files::RunFiles;
+use crate::runs::job::{Analysis, Job, Progress};
+use crate::runs::launchers::Launchers;
+use crate::runs::native::NativeRun;
+use crate::runs::wait;
+use crate::{Failure, Findings, Found, HuntError, HuntOptions, Hunted, Summary};
+use budget::Budget;
+use relive_processes::launch::signals::BlockedSignals;
+use relive_trace::interference::Kind;
+use std::io;
+use std::time::Duration;
+
+/// The search for candidates watches all data under locks, so it may take this many times as long as an analysis.
+const CANDIDATES_FACTOR: u32 = 10;
+const CANDIDATES_MARGIN: Duration = Duration::from_secs(5);
+/// A run may hang if it has taken this many times as long as the longest one that has passed, plus the margin.
+const UNFINISHED_FACTOR: u32 = 3;
+const UNFINISHED_MARGIN: Duration = Duration::from_secs(1);
+/// The output of this many of the first runs shows what passing runs print.
+const USUAL_RUNS: u64 = 16;
+
+/// Hunts until a run fails or a limit is reached. `on_passed` is called after each run that has passed.
+///
+/// # Errors
+/// [`HuntError`] if a run could not be made.
+pub fn hunt(options: &HuntOptions<'_>, on_passed: &mut dyn FnMut()) -> Result<(Hunted, Summary), HuntError> {
+    let blocked = BlockedSignals::new()?;
+    let mut hunt = Hunt {
+        options,
+        launchers: Launchers::default(),
+        blocked,
+        planner: Planner::new(options.seed),
+        budget: Budget::new(options),
+        summary: Summary { clock_divisor: options.again.and_then(|it| it.recipe.clock_divisor), ..Summary::default() },
+        native_runs: Vec::new(),
+        too_slow: Vec::new(),
+    };
+    let hunted = match hunt.run(on_passed) {
+        Ok(found) => found.map_or(Hunted::Nothing, |found| Hunted::Found(Box::new(found))),
+        Err(Stop::Interrupted(signal)) => Hunted::Interrupted(signal),
+        Err(Stop::OutOfTime) => unreachable!("each step with a deadline deals with that"),
+        Err(Stop::Error(error)) => return Err(error),
+    };
+    hunt.summary.places = hunt.planner.aimer.map(|aimer| aimer.reach()).unwrap_or_default();
+    let knowledge = hunt.planner.knowledge;
+    Ok((hunted, Summary { candidates: knowledge.candidate_count(), races: knowledge.seen, ..hunt.summary }))
+}
+
+struct Hunt<'a> {
+    options: &'a HuntOptions<'a>,
+    launchers: Launchers,
+    blocked: BlockedSignals,
+    planner: Planner,
+    budget: Budget,
+    summary: Summary,
+    native_runs: Vec<NativeRun>,
+    /// The failures that relive's own cost has been shown to cause.
+    too_slow: Vec<Identity>,
+}
+
+impl Hunt<'_> {
+    fn run(&mut self, on_passed: &mut dyn FnMut()) -> Result<Option<Found>, Stop> {
+        let mut jobs: Vec<Job> = Vec::new();
+        let signs = KnownSigns::default();
+        loop {
+            self.start_or_end(&mut jobs)?;
+            if jobs.is_empty() {
+                return self.check_leaks().map(|()| None);
+            }
+            wait(jobs.iter().filter_map(Job::descriptor), &self.blocked)?;
+            for index in (0..jobs.len()).rev() {
+                let job = &mut jobs[index];
+                let progress = job.advance(self.options, &mut self.launchers, &self.blocked)?;
+                job.check_verdict(&progress, self.options, &signs)?;
+                let next = match progress {
+                    Progress::Busy => continue,
+                    Progress::Failed(failure) => {
+                        let (found, refusal) = (self.describe(job, failure)?, job.interference(Kind::RefusedCall));
+                        // The other runs would disturb the trials.
+                        let files: Vec<_> = jobs.drain(..).map(|job| job.files.clone()).collect();
+                        if let Some(found) = self.unless_own_doing(found, refusal)? {
+                            return Ok(Some(found));
+                        }
+                        files.iter().for_each(RunFiles::remove);
+                        break;
+                    }
+                    Progress::Passed if job.chaos.was_busy => {
+                        self.add_cost(job);
+                        self.summary.overdue += 1;
+                        jobs.swap_remove(index).files.remove();
+                        continue;
+                    }
+                    Progress::Analysed(Analysis::Races, Findings { verdict: Conclusion::Races, .. })
+                        if self.options.fails_on_races =>
+                    {
+                        return Ok(Some(job.found(Failure::Race)?));
+                    }
+                    Progress::Passed => self.after_run(job)?,
+                    Progress::Analysed(analysis, findings) => self.after_analysis(job, analysis, findings),
+                };
+                if let Some((analysis, time)) = next.filter(|(_, time)| !time.is_zero()) {
+                    job.analyse(analysis, time, self.options, &self.blocked)?;
+                } else {
+                    jobs.swap_remove(index).files.remove();
+                    self.summary.passed += 1;
+                    on_passed();
+                    self.control()?;
+                }
+            }
+        }
+    }
+
+    /// Describes the run of `job`, which has failed.
+    fn describe(&mut self, job: &Job, failure: Failure) -> Result<Found, HuntError> {
+        let found = job.found(failure)?;
+        if job.run == 1
+            && let Some(tool) = self.options.again.and_then(|it| it.failed_tool(&found.trace))
+        {
+            return Err(HuntError::NotStarted(tool));
+        }
+        if let Some(aimer) = &self.planner.aimer {
+            self.summary.holds = aimer.holds_in(&job.visits()?);
+        }
+        Ok(found)
+    }
+
+    /// Starts the runs for which there is room, or ends those for which there is no more time.
+    fn start_or_end(&mut self, jobs: &mut Vec<Job>) -> io::Result<()> {
+        let ended = self.summary.passed + self.summary.dropped();
+        let mut most = (self.options.jobs as u64).min(self.options.runs - ended);
+        if self.budget.time_left().is_zero() {
+            most = u64::from(ended == 0);
+            // An analysis has a deadline of its own, and still reports what it has.
+            jobs.retain(|job| job.run == 1 || job.is_in_analysis() || self.may_hang(job));
+        }
+        while (jobs.len() as u64) < most {
+            let Self { options, launchers, blocked, .. } = self;
+            let (run, experiment) = self.planner.next(options, &mut self.summary, self.budget.shortest_run());
+            let files = RunFiles(options.scratch.join(run.to_string()));
+            jobs.push(Job::start(options, (run, files), experiment, options.timeout, launchers, blocked)?);
+        }
+        Ok(())
+    }
+
+    /// Whether the run had taken far longer than all others when the time was up. Only its timeout can decide then.
+    fn may_hang(&self, job: &Job) -> bool {
+        let Some((deadline, longest)) = self.budget.deadline().zip(self.summary.longest_run()) else { return false };
+        deadline.saturating_duration_since(job.started)
+            > longest * UNFINISHED_FACTOR + UNFINISHED_MARGIN + job.stall_time()
+    }
+
+    fn add_cost(&mut self, job: &Job) {
+        let cpu_time = Duration::from_micros(job.chaos.cpu_us.unwrap_or(0));
+        self.summary.strategies.add(&job.chaos.strategy, job.elapsed().as_secs_f64(), cpu_time.as_secs_f64());
+        self.summary.most_cpu_time = self.summary.most_cpu_time.max(cpu_time);
+    }
+
+    /// Counts a run that has passed. Returns its analysis and the time for that, if it gets one.
+    fn after_run(&mut self, job: &Job) -> io::Result<Option<(Analysis, Duration)>> {
+        self.planner.learn(job, self.options, &mut self.summary)?;
+        if self.summary.passed < USUAL_RUNS {
+            self.summary.usual.add(&Identity::read(None, &job.files.trace(), &job.files.output())?);
+        }
+        self.add_cost(job);
+        self.budget.add_run(job.elapsed());
+        self.summary.lacks_leak_check |= job.interference(Kind::LeakCheck).is_some();
+        if job.run == 1 {
+            self.summary.warnings = job.own_lines().unwrap_or_default();
+        }
+        let time = match (job.is_mpi_job(), self.options.fails_on_races) {
+            (true, _) => None,
+            (false, true) => Some(self.budget.time_left()),
+            (false, false) => self.budget.reserve(job.run),
+        };
+        Ok(time.map(|time| (Analysis::Races, time)))
+    }
+
+    fn after_analysis(&mut self, job: &Job, analysis: Analysis, findings: Findings) -> Option<(Analysis, Duration)> {
+        if analysis == Analysis::Candidates {
+            self.planner.knowledge.add_candidates(&findings.races);
+            return None;
+        }
+        let is_complete = findings.verdict != Conclusion::Unfinished && !job.was_cut_short();
+        if let Conclusion::Undecided(to_decide) = findings.verdict {
+            self.summary.undecided += 1;
+            if self.summary.to_decide.is_empty() {
+                self.summary.to_decide = to_decide;
+            }
+        }
+        self.planner.knowledge.add_races(&findings.races);
+        self.summary.analysed += u64::from(is_complete);
+        if !self.options.fails_on_races {
+            self.budget.settle(job.elapsed(), is_complete);
+            if findings.races.iter().any(|race| race.counts) {
+                self.budget.skip_next();
+            }
+            return None;
+        }
+        let time = (job.elapsed() * CANDIDATES_FACTOR + CANDIDATES_MARGIN).min(self.budget.time_left());
+        (job.run.is_power_of_two() && job.run < self.options.runs).then_some((Analysis::Candidates, time))
+    }
+}

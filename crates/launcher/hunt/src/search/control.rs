@@ -1,0 +1,237 @@
+//! Compares recorded runs with native ones, so that relive neither causes a failure nor hides one.
+//!
+//! A program can notice relive's cost by any reading of a clock, so only trials can tell whether that has made it fail.
+
+use super::Hunt;
+use crate::experiments::minimise::least;
+use crate::experiments::{Experiment, Stop, Trials, Verdict};
+use crate::runs::native::{self, NativeRun};
+use crate::{Catch, Doubt, Failure, Found, HuntError};
+use relive_processes::launch::supervise::Outcome;
+use relive_session::record::Steering;
+use relive_sys::linux::constants::{SIGBUS, SIGSEGV};
+use relive_sys::linux::syscall::number::{
+    ALARM, CLOCK_GETTIME, GETTIMEOFDAY, SETITIMER, TIME, TIMER_SETTIME, TIMERFD_SETTIME,
+};
+use relive_trace::record::Record;
+use relive_trace::recording::Recording;
+use relive_trace::stalls::Action;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// One native run follows so many passing ones, and four times as many once there have been enough.
+const RUNS_PER_NATIVE_RUN: u64 = 4;
+/// So many runs miss a failure of every second one with a probability of under 1 %.
+const ENOUGH_NATIVE_RUNS: usize = 7;
+/// A run with less CPU time has cost no more than a busy machine delays any program.
+const COST_MIN: Duration = Duration::from_millis(100);
+/// A smaller slowdown is within what machines differ by.
+const SLOWDOWN_MIN: f64 = 1.5;
+/// Slower clocks make each sleep longer, so the first divisor is tried before a greater one. Code that runs for the
+/// first time is far slower than the run as a whole, so the second is tried at least while no run has passed.
+const DIVISORS: [f64; 3] = [4.0, 16.0, 32.0];
+/// The clocks stay slower if they were needed for more than one run in this many, because the trials cost more then.
+const RUNS_PER_TOO_SLOW_RUN: u64 = 8;
+/// A refusal is taken for the cause of a failure if this many further seeds fail too. Many programs only probe for a
+/// call such as `io_uring_setup`, and pass without it.
+const FURTHER_SEEDS: u64 = 4;
+const CALLS_OF_TIME: [usize; 7] = [CLOCK_GETTIME, GETTIMEOFDAY, TIME, ALARM, SETITIMER, TIMER_SETTIME, TIMERFD_SETTIME];
+
+/// What has caused a failure.
+enum Blame {
+    Program,
+    /// The run passes with clocks that are this many times slower.
+    OwnCost(u32),
+    /// With the slowdown, if that was measured.
+    Unknown(Option<f64>),
+}
+
+impl Found {
+    /// Whether a process has read a clock, started a timer, or made a call that can have a time limit.
+    pub(crate) fn depends_on_time(&self) -> bool {
+        let has_limit = |number| relive_syscall_table::find(number).is_some_and(|row| row.timeout.is_some());
+        let is_of_time = |number: usize| CALLS_OF_TIME.contains(&number) || has_limit(number);
+        let Ok(recording) = Recording::open(&self.trace) else { return false };
+        let mut entries = recording.threads().flat_map(|thread| thread.entries());
+        entries.any(|entry| matches!(entry.record, Record::Call { number, .. } if is_of_time(number.into())))
+    }
+
+    fn may_be_own_cost(&self) -> bool {
+        match self.failure {
+            Failure::Deadlock | Failure::Race => false,
+            Failure::Ended(Outcome::Killed(signal)) if [SIGSEGV, SIGBUS].contains(&signal.cast_unsigned()) => false,
+            Failure::Timeout => self.chaos.was_busy && self.experiment.plan.overtime.is_zero(),
+            Failure::Ended(_) | Failure::Check(_) => self.cpu_time() >= COST_MIN && self.depends_on_time(),
+        }
+    }
+}
+
+impl Hunt<'_> {
+    fn trials<'a>(&'a self, found: &'a Found) -> Trials<'a> {
+        let catch = Catch { options: self.options, summary: &self.summary, found, on_trial: &|| {} };
+        catch.trials(self.budget.deadline(), &self.blocked)
+    }
+
+    /// Makes native runs until there are `count`, or one has failed as `found` has. Returns whether one has.
+    fn fails_natively(&mut self, found: &Found, count: usize) -> Result<bool, Stop> {
+        while !self.native_runs.iter().any(|run| run.identity.is_like(&found.identity, &self.summary.usual)) {
+            if self.native_runs.len() >= count {
+                return Ok(false);
+            }
+            self.run_natively(self.budget.time_left())?;
+        }
+        Ok(true)
+    }
+
+    fn run_natively(&mut self, time_left: Duration) -> Result<(), Stop> {
+        let mut run = native::run_program(self.options, time_left, &self.blocked)?;
+        self.summary.native_runs += 1;
+        if run.identity.failure.is_some() {
+            self.summary.native_failures.push(run.identity.describe(&self.summary.usual));
+            // relive's cost may keep the recorded runs from that failure.
+            let slowdown = self.summary.most_cpu_time.div_duration_f64(run.cpu_time);
+            self.planner.slower_clocks = Some(slowdown.clamp(DIVISORS[0], DIVISORS[2]) as u32);
+        } else {
+            self.summary.usual.add(&std::mem::take(&mut run.identity));
+        }
+        self.native_runs.push(run);
+        Ok(())
+    }
+
+    /// Makes a native run if one is due.
+    pub(super) fn control(&mut self) -> Result<(), Stop> {
+        let period = RUNS_PER_NATIVE_RUN * if self.native_runs.len() < ENOUGH_NATIVE_RUNS { 1 } else { 4 };
+        let is_due = self.summary.passed.is_multiple_of(period) && !self.budget.time_left().is_zero();
+        match is_due.then(|| self.run_natively(self.budget.time_left())) {
+            None | Some(Err(Stop::OutOfTime)) => Ok(()),
+            Some(ended) => ended,
+        }
+    }
+
+    /// Fails if the program does not pass natively, although all runs have passed without their leak check.
+    pub(super) fn check_leaks(&mut self) -> Result<(), Stop> {
+        if self.summary.lacks_leak_check && self.native_runs.is_empty() {
+            self.run_natively(Duration::MAX)?;
+        }
+        let has_leak = self.summary.lacks_leak_check && !self.summary.native_failures.is_empty();
+        if has_leak { Err(HuntError::FailsWithLeakCheck.into()) } else { Ok(()) }
+    }
+
+    /// Returns the failed run, unless relive has caused the failure. `refusal` names a call that relive has refused it.
+    pub(super) fn unless_own_doing(&mut self, found: Found, refusal: Option<String>) -> Result<Option<Found>, Stop> {
+        if found.experiment.changes.iter().any(|change| change.action == Action::SkipSecond) {
+            return self.follow_skipped_seconds(&found).map(|()| None);
+        }
+        // No error may lose the failure. Trials would lack the holds of a recipe, which the report names.
+        let is_suspect = self.summary.holds.is_empty() && found.may_be_own_cost();
+        let doubt = match if is_suspect { self.blame(&found).unwrap_or(Blame::Unknown(None)) } else { Blame::Program } {
+            Blame::Program => None,
+            Blame::Unknown(slowdown) => Some(Doubt { slowdown }),
+            Blame::OwnCost(divisor) => {
+                self.too_slow.push(found.identity);
+                self.summary.too_slow += 1;
+                if self.summary.too_slow * RUNS_PER_TOO_SLOW_RUN > self.summary.passed {
+                    self.summary.clock_divisor = Some(divisor);
+                }
+                return Ok(None);
+            }
+        };
+        match refusal.filter(|_| self.summary.passed == 0 && self.fails_only_when_recorded(&found).unwrap_or(false)) {
+            Some(refusal) => Err(HuntError::Refused(refusal).into()),
+            None => Ok(Some(Found { doubt, ..found })),
+        }
+    }
+
+    /// No machine skips seconds, so that failure is no finding. It shows the reading before which to try a stall.
+    fn follow_skipped_seconds(&mut self, found: &Found) -> Result<(), Stop> {
+        let skips = &found.experiment.changes;
+        let last_needed = self.trials(found).within(0.5, u64::from(usize::BITS), |trials| {
+            least(skips.len() - 1, |last| trials.has(&found.plain().with_changes(&skips[..=last]), Verdict::Fails))
+        })?;
+        last_needed.inspect(|&index| self.planner.end_second_at(skips[index], self.options.max_stall));
+        Ok(())
+    }
+
+    fn fails_only_when_recorded(&mut self, found: &Found) -> Result<bool, Stop> {
+        self.run_natively(Duration::MAX)?;
+        let mut trials = self.trials(found);
+        for step in 1..=FURTHER_SEEDS {
+            let seed = found.chaos.seed.wrapping_add(step);
+            let experiment = Experiment { seed, ..found.plain().steered(Steering::Seed) };
+            if !self.summary.native_failures.is_empty() || trials.has(&experiment, Verdict::Passes)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn blame(&mut self, found: &Found) -> Result<Blame, Stop> {
+        let needs_its_changes = !found.made.is_empty() && self.trials(found).has(&found.plain(), Verdict::Passes)?;
+        if needs_its_changes || self.fails_natively(found, 1)? {
+            return Ok(Blame::Program);
+        }
+        // The first ratio misses that the threads no longer run in parallel, and sleeps dilute the second.
+        let NativeRun { cpu_time, elapsed, .. } = self.native_runs[0];
+        let slowdown = found.cpu_time().div_duration_f64(cpu_time).max(found.elapsed.div_duration_f64(elapsed));
+        let present = f64::from(found.experiment.plan.clock_divisor.unwrap_or(1));
+        // A longer trial could not tell a livelock from slowness either.
+        if found.failure == Failure::Timeout {
+            return Ok(Blame::Unknown(Some(slowdown)));
+        } else if slowdown.min(DIVISORS[2]) < SLOWDOWN_MIN * present {
+            return Ok(Blame::Program);
+        }
+        let most = slowdown.clamp(if self.summary.passed == 0 { DIVISORS[1] } else { 0.0 }, DIVISORS[2]).ceil();
+        let mut divisors = vec![most.min(DIVISORS[0] * present) as u32, most as u32];
+        divisors.dedup();
+        Ok(match self.by_slower_clocks(found, &divisors).unwrap_or(Blame::Unknown(None)) {
+            Blame::OwnCost(_) if self.fails_natively(found, ENOUGH_NATIVE_RUNS)? => Blame::Program,
+            // A run that has cost more than this one has met the program's limits.
+            Blame::Unknown(_) if found.cpu_time() <= self.summary.most_cpu_time => Blame::Program,
+            Blame::Unknown(_) => Blame::Unknown(Some(slowdown)),
+            blame => blame,
+        })
+    }
+
+    /// Looks for the first of `divisors` that removes the failure.
+    fn by_slower_clocks(&self, found: &Found, divisors: &[u32]) -> Result<Blame, Stop> {
+        let mut trials = self.trials(found);
+        for &divisor in divisors {
+            let slower = found.experiment.with_clock_divisor(divisor);
+            self.remove_newer_caches(found)?;
+            if trials.has(&slower, Verdict::Fails)? {
+                continue;
+            }
+            if self.too_slow.iter().any(|known| known.is_like(&found.identity, &self.summary.usual)) {
+                return Ok(Blame::OwnCost(divisor));
+            }
+            let mut has_failed = false;
+            let evidence = trials.compare_by(None, |trials, is_as_it_was, round| {
+                self.remove_newer_caches(found)?;
+                let trial = trials.run(if is_as_it_was { &found.experiment } else { &slower })?;
+                // A limit that the cost exceeds does not need much luck, and the user is waiting.
+                has_failed |= trial.verdict == Verdict::Fails;
+                if round > 0 && !has_failed { Err(Stop::OutOfTime) } else { Ok(Rc::new(trial)) }
+            })?;
+            match evidence {
+                Some(evidence) if !evidence.is_confirmed => return Ok(Blame::Unknown(None)),
+                Some(evidence) if evidence.tally.without.failed == 0 => return Ok(Blame::OwnCost(divisor)),
+                _ => {}
+            }
+        }
+        Ok(Blame::Program)
+    }
+
+    /// Removes the saved caches that the failed run did not have, with which a trial would cost less.
+    fn remove_newer_caches(&self, found: &Found) -> io::Result<()> {
+        for entry in std::fs::read_dir(self.options.scratch)? {
+            let entry = entry?;
+            if entry.file_name().as_encoded_bytes().starts_with(b"code-")
+                && entry.metadata()?.modified()? > found.started
+            {
+                std::fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
+    }
+}
