@@ -12,6 +12,7 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
+#include <sys/socket.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/timerfd.h>
@@ -70,6 +71,16 @@ static void wait_on_a_queue(void) {
     TIMES_OUT(CLOCK_REALTIME, mq_timedreceive(queue, &byte, 1, 0, &end));
     assert(!mq_send(queue, &byte, 1, 0));
     TIMES_OUT(CLOCK_REALTIME, mq_timedsend(queue, &byte, 1, 0, &end));
+}
+
+// The kernel counts this limit in its ticks, so it is far longer than the time that must pass.
+static void wait_on_a_socket(void) {
+    int pair[2];
+    char byte;
+    assert(!socketpair(AF_UNIX, SOCK_STREAM, 0, pair));
+    assert(!setsockopt(pair[0], SOL_SOCKET, SO_RCVTIMEO, &(struct timeval){0, 40000}, sizeof(struct timeval)));
+    long start = now(CLOCK_MONOTONIC);
+    assert(read(pair[0], &byte, 1) == -1 && now(CLOCK_MONOTONIC) - start >= 25 * MS);
 }
 
 static timer_t timer_of(clockid_t clock) {
@@ -175,6 +186,7 @@ int main(int count, char **words) {
     }
     wait_on_futexes();
     wait_on_a_queue();
+    wait_on_a_socket();
     wait_for_timers();
     read_timers();
 }

@@ -21,7 +21,7 @@ use relive_store::saved_files::ImageFiles;
 use relive_store::solution::{Solution, Unusable};
 use relive_trace::control::flag;
 use relive_trace::derived::DerivedOrder;
-use relive_trace::manifest::Level;
+use relive_trace::manifest::{Level, MANIFEST};
 use relive_trace::recording::Recording;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ use std::process::ChildStdout;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 mod binaries;
 mod crashes;
@@ -447,8 +447,15 @@ impl Replayer {
 
     /// How long the part of the run took that the trace has.
     pub fn duration(&self) -> Duration {
+        /// A copy of an unfinished trace may be much younger than its run.
+        const UNFINISHED_MS_MAX: u64 = 600_000;
         let manifest = &self.recording.manifest;
-        let ended = manifest.ended_ms.unwrap_or(manifest.started_ms);
+        let changed = |file: PathBuf| file.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok();
+        let ended = manifest.ended_ms.unwrap_or_else(|| {
+            let files = [self.folder.join(MANIFEST), Series::Recorded.path(&self.folder, 0)];
+            let last_change = files.into_iter().filter_map(changed).max().unwrap_or_default();
+            (last_change.as_millis() as u64).min(manifest.started_ms.saturating_add(UNFINISHED_MS_MAX))
+        });
         Duration::from_millis(ended.saturating_sub(manifest.started_ms))
             .saturating_sub(Duration::from_micros(manifest.dropped_us))
     }

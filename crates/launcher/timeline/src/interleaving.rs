@@ -63,6 +63,9 @@ pub struct Row {
     pub thread: String,
     /// The logical thread, such as `goroutine 7` or `thread 0.1`.
     pub logical_thread: String,
+    /// The name that the program has given to the thread.
+    #[serde(skip)]
+    given_name: Option<String>,
     /// When it does the step, if that is an instruction.
     #[serde(skip)]
     pub at: Option<Instant>,
@@ -320,6 +323,7 @@ impl Steps {
         let size = step.bytes.end - step.bytes.start;
         Row {
             variable: if size == 0 { None } else { self.names.variable_at(step.site, step.bytes.start) },
+            given_name: self.given_names.get(&step.thread).cloned(),
             value: (step.op == Op::Read && size <= 8).then(|| value(step.detail, size)),
             at: step.at,
             address: step.bytes.start,

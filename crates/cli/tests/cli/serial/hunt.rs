@@ -1,6 +1,7 @@
 //! `relive hunt` and `relive record --chaos`.
 
 mod again;
+mod controls;
 mod cost;
 mod fences;
 mod litmus;

@@ -44,7 +44,7 @@ enum Bug {
 struct Model {
     /// Each has its own message.
     bugs: Vec<Bug>,
-    /// The probability with which each bug strikes by itself, and with which it does when its cause is there.
+    /// The probability with which each bug causes a failure by itself, and with which it does when its cause is there.
     noise: f64,
     luck: f64,
     random: Rng,
@@ -118,8 +118,8 @@ impl Bug {
         let has_cause = |trial: &Trial| self.has_cause(&execute(&trial.thread_runs).0, &trial.visits, &[0; READINGS]);
         match (self, &pair.cause) {
             (Self::Random(index), Cause::Input(input)) => input.reading.is_none_or(|(it, _)| it.number == index as u64),
-            (Self::Late(..) | Self::Folder(_), Cause::Changes(_)) => has_cause(&pair.failing),
-            (Self::Atomicity(_) | Self::TwoStops | Self::Order, Cause::Schedule(_)) => has_cause(&pair.failing),
+            (Self::Late(..) | Self::Folder(_), Cause::Changes(_))
+            | (Self::Atomicity(_) | Self::TwoStops | Self::Order, Cause::Schedule(_)) => has_cause(&pair.failing),
             _ => false,
         }
     }
@@ -135,10 +135,10 @@ impl Oracle for Model {
         let given = experiment.given.iter().flat_map(|given| &given.readings).map(|reading| reading.value);
         self.readings = given.chain(std::iter::repeat_with(|| self.random.u64(..))).take(READINGS).collect();
         let mut visits = visits(&experiment.changes);
-        let strikes = |bug: &Bug| {
+        let causes_failure = |bug: &Bug| {
             self.random.f64() < if bug.has_cause(&times, &visits, &self.readings) { self.luck } else { self.noise }
         };
-        let bug = self.bugs.iter().position(strikes);
+        let bug = self.bugs.iter().position(causes_failure);
         let reading = |number| Visit { kind: Kind::Input, object: source::RANDOM as u64, number, ..Visit::default() };
         visits.extend((0..READINGS as u64).map(reading));
         let failure = bug.map(|_| Failure::Ended(Outcome::Exited(1)));

@@ -120,7 +120,8 @@ impl HangWatch {
         match scheduler.may_be_signalled.load(Relaxed) {
             signalled::NEVER => false,
             signalled::BY_OTHER_PROCESS if self.searched_at.replace(changes) != Some(changes) => {
-                procfs::descendants(std::process::id(), &[]).iter().any(is_other)
+                let probe = self.probe.as_ref().and_then(Probe::pid);
+                procfs::descendants(std::process::id(), probe.as_slice()).iter().any(is_other)
             }
             _ => true,
         }

@@ -83,6 +83,11 @@ impl Probe {
         false
     }
 
+    /// The process that replays the run now.
+    pub(super) fn pid(&self) -> Option<u32> {
+        self.running.as_ref().map(SupervisedChild::pid)
+    }
+
     /// In a trace that ends there, a stalled thread may look blocked.
     fn has_stall(&self, scheduler: &Scheduler) -> bool {
         scheduler.chaos.stalled_until_ns.load(Relaxed) >= self.idle_at_ns

@@ -6,6 +6,7 @@ use crate::BuildError;
 use crate::build::merge::Merge;
 use crate::names::Names;
 use crate::source::Replay;
+use crate::text::printable;
 use relive_eventlog::Op;
 use relive_languages::Language;
 use std::collections::BTreeMap;
@@ -85,6 +86,8 @@ pub struct Steps {
     pub(super) names: Names,
     pub(super) process: u32,
     pub(super) threads: BTreeMap<u32, String>,
+    /// The names that the program has given to them. Those of a test runner name their tests.
+    pub(super) given_names: BTreeMap<u32, String>,
     /// The operations that never completed.
     pub(super) blocked: Vec<usize>,
     pub(super) calls: Calls,
@@ -105,7 +108,7 @@ impl Steps {
         let mut names = Names::default();
         let mut all = Vec::new();
         let mut calls = Calls::default();
-        let mut requests = BTreeMap::new();
+        let (mut requests, mut given_names) = (BTreeMap::new(), BTreeMap::new());
         let mut records = Merge::new(&replay.log);
         while let Some((thread, record)) = records.next()? {
             if !threads.contains_key(&thread) {
@@ -120,6 +123,10 @@ impl Steps {
                 }
                 Op::Module => {
                     names.add_module(process, &record, replay.recorded_paths.as_deref());
+                    continue;
+                }
+                Op::Name => {
+                    given_names.insert(record.object as u32, printable(String::from_utf8_lossy(record.payload).into()));
                     continue;
                 }
                 Op::Read | Op::Write | Op::Free => record.key,
@@ -146,7 +153,7 @@ impl Steps {
         }
         names.resolve();
         let has_virtual_machine = names.leave_out_virtual_machine(process);
-        let mut steps = Self { names, process, threads, calls, has_virtual_machine, ..Self::default() };
+        let mut steps = Self { names, process, threads, given_names, calls, has_virtual_machine, ..Self::default() };
         steps.replace(all);
         steps.blocked = requests.into_values().collect();
         Ok(steps)

@@ -15,6 +15,8 @@ fn step_text(row: &Row, room: usize) -> String {
         (None, None) => row.action.trim_end_matches(" on").to_owned(),
     };
     match &row.place.source {
+        // A thread that has not started yet has no line.
+        None if let (true, Some(name)) = (row.is_switch, &row.given_name) => format!("--- {name} {} ---", row.action),
         _ if row.is_switch => format!("--- {} ---", row.action),
         Some(source) if row.action == "executes" => source.clone(),
         Some(source) if source.chars().count() + note.chars().count() + 4 <= room => format!("{source}  [{note}]"),

@@ -40,8 +40,10 @@ fn missing_fences_are_found_named_and_replayed_at_both_levels() {
 
 #[test(full)]
 fn a_missing_fence_is_found_that_needs_a_further_preemption() {
-    assert_eq!(hunt(&built("short_section", ""), "./program 20").0, Some(66));
-    assert_eq!(hunt(&built("short_section", "-DFIXED"), "-n 26 ./program 20").0, Some(0));
+    for name in ["short_section", "counter"] {
+        assert_eq!(hunt(&built(name, ""), "./program 20").0, Some(66), "{name}");
+        assert_eq!(hunt(&built(name, "-DFIXED"), "-n 26 ./program 20").0, Some(0), "{name}");
+    }
 }
 
 #[test(full)]
