@@ -71,9 +71,12 @@ pub(crate) struct HuntArgs {
     /// The first seed; later runs get the next numbers [default: random]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
-    /// Make this many runs at a time; they must not share files or ports
-    #[arg(short, long, value_name = "J", default_value = "1", value_parser = RangedU64ValueParser::<usize>::new().range(1..=256))]
-    jobs: usize,
+    /// Make this many runs at a time [default: enough to fill the cores if the first runs share no port, path or server; else 1]
+    #[arg(short, long, value_name = "J", value_parser = RangedU64ValueParser::<usize>::new().range(1..=256))]
+    jobs: Option<usize>,
+    /// Give each job its own loopback, /tmp and view of the working folder; what the runs change there is not kept
+    #[arg(long)]
+    isolate: bool,
     /// Count a run as failed if this shell command fails; it reads the run's standard output
     #[arg(long, value_name = "COMMAND")]
     check: Option<OsString>,
@@ -173,6 +176,9 @@ pub(super) fn run(options: &HuntArgs) -> Result<u8> {
     if options.again.is_some() && Launcher::of(&program)?.is_some() {
         bail!("hunt in an MPI job: --again needs the serial level; leave it out");
     }
+    if options.isolate && Launcher::of(&program)?.is_some() {
+        bail!("hunt in an MPI job: its ranks need the machine's network and /tmp; leave out --isolate");
+    }
     if options.max_stall.is_zero() && options.vary.iter().any(|word| word == "clock") {
         bail!("hunt: --vary clock ends a day during a stall; leave out --max-stall 0");
     }
@@ -228,6 +234,7 @@ fn hunt_in(scratch: &Path, named: Option<&Path>, options: &HuntArgs) -> Result<u
         variations: &options.variations(),
         seed: options.seed.unwrap_or_else(random_seed),
         jobs: options.jobs,
+        is_isolated: options.isolate,
         check: options.check.as_deref(),
         allows_no_tests: options.allow_no_tests,
         fails_on_races: options.races,
@@ -289,6 +296,7 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
             "undecided": summary.undecided, "to_decide": summary.to_decide,
             "dropped": summary.dropped(), "clock_divisor": summary.clock_divisor, "strategies": summary.strategies,
             "longest_stall": summary.longest_stall.as_secs_f64(),
+            "jobs": summary.jobs, "shared": summary.shared().map(|it| &it.name), "collision": summary.collision,
             "native": { "runs": summary.native_runs, "failed": summary.native_failures.len() },
             "again": settings.again.map(|it| again::json(it.recipe, &summary)),
         }))?;
@@ -304,6 +312,7 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
             }
             _ => summary::report_no_failure(&summary, seconds, options),
         }
+        summary::mention_shared(&summary, options);
     }
     Ok(status)
 }

@@ -9,6 +9,15 @@ pub enum HuntError {
     /// A process or a file of a run could not be created.
     #[error("start a run: {0}")]
     Start(#[from] io::Error),
+    /// The system does not allow `--isolate`.
+    #[error("hunt with --isolate: {0}")]
+    Isolation(#[from] relive_processes::isolation::IsolationError),
+    /// Under `--isolate`, the program fails in this way with and without relive. Otherwise it passes.
+    #[error(
+        "hunt: the program passes without --isolate, but with it {0}; an isolated run reaches no outside server, and can't \
+         rename a folder that existed before"
+    )]
+    FailsIsolated(String),
     /// The command is a test runner that has run no test.
     #[error("hunt: {0}")]
     NoTest(NoTest),

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 pub const RUNS_MAX: u64 = 500;
 
 /// One run. Each entry of its lists is a perturbation: a place, and what happens there.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Experiment {
     pub(crate) seed: u64,
     /// What chooses the rest of the schedule, and how fast the clocks go.
@@ -102,7 +102,13 @@ impl<E: Into<HuntError>> From<E> for Stop {
 
 /// Runs the program, or a model of one.
 pub(crate) trait Oracle {
-    fn run(&mut self, experiment: &Experiment, deadline: Option<Instant>) -> Result<Trial, Stop>;
+    /// The experiments `ahead` are likely to be the next ones.
+    fn run(&mut self, experiment: &Experiment, ahead: &[Experiment], deadline: Option<Instant>) -> Result<Trial, Stop>;
+
+    /// How many experiments can go at a time.
+    fn width(&self) -> usize {
+        1
+    }
 }
 
 /// The experiments on one failure.
@@ -110,6 +116,9 @@ pub(crate) struct Trials<'a> {
     oracle: Box<dyn Oracle + 'a>,
     pub(crate) found: &'a Found,
     usual: Usual,
+    /// What is likely to follow the next trial, and the most of those that may go beside it.
+    ahead: Vec<Experiment>,
+    ahead_max: usize,
     pub(crate) count: u64,
     count_max: u64,
     deadline: Option<Instant>,
@@ -122,15 +131,31 @@ pub(crate) struct Trials<'a> {
 impl<'a> Trials<'a> {
     pub(crate) fn new(oracle: impl Oracle + 'a, found: &'a Found, usual: Usual, deadline: Option<Instant>) -> Self {
         let oracle = Box::new(oracle);
-        Self { oracle, found, usual, count: 0, count_max: RUNS_MAX, deadline, repeats: 1, other_failure: None }
+        let (ahead, ahead_max, count_max) = (Vec::new(), usize::MAX, RUNS_MAX);
+        Self { oracle, found, usual, ahead, ahead_max, count: 0, count_max, deadline, repeats: 1, other_failure: None }
+    }
+
+    pub(crate) fn one_at_a_time(self) -> Self {
+        Self { ahead_max: 0, ..self }
+    }
+
+    /// How many trials can go at a time.
+    pub(crate) fn width(&self) -> usize {
+        (self.oracle.width() - 1).min(self.ahead_max) + 1
+    }
+
+    /// Names the experiments that are likely to follow the next one, so that they can go beside it. That changes no result.
+    pub(crate) fn expect(&mut self, ahead: impl IntoIterator<Item = Experiment>) {
+        self.ahead = ahead.into_iter().take(self.width() - 1).collect();
     }
 
     pub(crate) fn run(&mut self, experiment: &Experiment) -> Result<Trial, Stop> {
+        let ahead = std::mem::take(&mut self.ahead);
         if self.count >= self.count_max || self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return Err(Stop::OutOfTime);
         }
         self.count += 1;
-        let mut trial = self.oracle.run(experiment, self.deadline)?;
+        let mut trial = self.oracle.run(experiment, &ahead, self.deadline)?;
         if trial.identity.failure.is_none() {
             trial.verdict = Verdict::Passes;
             self.usual.add(&trial.identity);

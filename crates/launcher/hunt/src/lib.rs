@@ -23,8 +23,9 @@ pub use generators::{Costs, Findings, Variation};
 pub use results::{Catch, Doubt, Failure, Found, Hunted, Summary};
 pub use runners::NoTest;
 pub use runners::test_programs::TestPrograms;
-pub use runs::job::end_process;
+pub use runs::footprint::Shared;
 pub use runs::launchers::{Request, Requests};
+pub use runs::leftovers::end_process;
 pub use search::hunt;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -32,6 +33,7 @@ use std::time::Duration;
 
 /// What to hunt in, and for how long.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub struct HuntOptions<'a> {
     /// The `relive` executable.
     pub relive: &'a Path,
@@ -55,8 +57,10 @@ pub struct HuntOptions<'a> {
     pub variations: &'a [Variation],
     /// The first seed. The further ones are the next numbers.
     pub seed: u64,
-    /// How many runs go in parallel.
-    pub jobs: usize,
+    /// How many runs go in parallel. Without it, that follows from what they share and need.
+    pub jobs: Option<usize>,
+    /// Each job has its own loopback, `/tmp` and view of the working folder.
+    pub is_isolated: bool,
     /// A shell command that judges a run by its output.
     pub check: Option<&'a OsStr>,
     /// A run counts even if its test runner says that it ran no test.

@@ -3,8 +3,9 @@
 use crate::experiments::Experiment;
 use crate::experiments::identity::{Identity, Usual};
 use crate::recipes::Reach;
+use crate::runs::capacity::Capacity;
 use crate::runs::script::Given;
-use crate::{Costs, HuntOptions, Made, Variation};
+use crate::{Costs, HuntOptions, Made, Shared, Variation};
 use relive_processes::launch::supervise::Outcome;
 use relive_session::record::{Plan, Steering};
 use relive_trace::manifest::Chaos;
@@ -61,6 +62,8 @@ pub struct Found {
     pub output: [PathBuf; 2],
     /// Set if relive's own cost may have caused the failure.
     pub doubt: Option<Doubt>,
+    /// The number of runs that overlapped it, if it has not failed again without any.
+    pub beside: Option<usize>,
     /// Its stalls and variations.
     pub made: Vec<Made>,
     pub(crate) experiment: Experiment,
@@ -153,6 +156,11 @@ pub struct Summary {
     pub native_runs: u64,
     /// A phrase for each of those that has failed.
     pub native_failures: Vec<String>,
+    /// The most runs that have gone at a time.
+    pub jobs: usize,
+    /// A phrase for the run that has failed only beside another one with which it shared something. No more such runs follow.
+    pub collision: Option<String>,
+    pub(crate) capacity: Capacity,
     pub(crate) usual: Usual,
     /// Some run has passed without its sanitizer's leak check.
     pub(crate) lacks_leak_check: bool,
@@ -163,7 +171,12 @@ pub struct Summary {
 impl Summary {
     /// The number of runs that count neither as passed nor as failed.
     pub fn dropped(&self) -> u64 {
-        self.overdue + self.too_slow
+        self.overdue + self.too_slow + u64::from(self.collision.is_some())
+    }
+
+    /// What has kept the runs from going in parallel.
+    pub fn shared(&self) -> Option<&Shared> {
+        self.capacity.obstacle()
     }
 
     pub(crate) fn longest_run(&self) -> Option<Duration> {

@@ -1,6 +1,7 @@
 //! Makes runs until one fails. They can go in parallel, and a few of those that pass go through the race detector.
 
 mod budget;
+mod company;
 mod control;
 
 use crate::experiments::Stop;
@@ -8,17 +9,22 @@ use crate::experiments::identity::Identity;
 use crate::generators::Planner;
 use crate::generators::findings::Conclusion;
 use crate::runners::KnownSigns;
+use crate::runs::capacity::Capacity;
 use crate::runs::files::RunFiles;
+use crate::runs::footprint::Footprint;
 use crate::runs::job::{Analysis, Job, Progress};
 use crate::runs::launchers::Launchers;
-use crate::runs::native::NativeRun;
-use crate::runs::wait;
+use crate::runs::wait_for;
 use crate::{Failure, Findings, Found, HuntError, HuntOptions, Hunted, Summary};
 use budget::Budget;
+use control::NativeRun;
+use relive_debuginfo::frames::VirtualMachine;
 use relive_processes::launch::signals::BlockedSignals;
+use relive_store::saved_files::binaries;
 use relive_trace::interference::Kind;
+use relive_trace::recording::Recording;
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The search for candidates watches all data under locks, so it may take this many times as long as an analysis.
 const CANDIDATES_FACTOR: u32 = 10;
@@ -41,7 +47,13 @@ pub fn hunt(options: &HuntOptions<'_>, on_passed: &mut dyn FnMut()) -> Result<(H
         blocked,
         planner: Planner::new(options.seed),
         budget: Budget::new(options),
-        summary: Summary { clock_divisor: options.again.and_then(|it| it.recipe.clock_divisor), ..Summary::default() },
+        summary: Summary {
+            clock_divisor: options.again.and_then(|it| it.recipe.clock_divisor),
+            capacity: Capacity::new(options.jobs),
+            ..Summary::default()
+        },
+        ended: Vec::new(),
+        is_native_run_due: false,
         native_runs: Vec::new(),
         too_slow: Vec::new(),
     };
@@ -63,6 +75,9 @@ struct Hunt<'a> {
     planner: Planner,
     budget: Budget,
     summary: Summary,
+    /// The footprints of the runs that have ended since one began that is still going, after the times of their ends.
+    ended: Vec<(Instant, Footprint)>,
+    is_native_run_due: bool,
     native_runs: Vec<NativeRun>,
     /// The failures that relive's own cost has been shown to cause.
     too_slow: Vec<Identity>,
@@ -77,27 +92,28 @@ impl Hunt<'_> {
             if jobs.is_empty() {
                 return self.check_leaks().map(|()| None);
             }
-            wait(jobs.iter().filter_map(Job::descriptor), &self.blocked)?;
+            wait_for(jobs.iter(), (&self.launchers, self.options), &self.blocked)?;
+            self.summary.capacity.watch();
             for index in (0..jobs.len()).rev() {
-                let job = &mut jobs[index];
-                let progress = job.advance(self.options, &mut self.launchers, &self.blocked)?;
-                job.check_verdict(&progress, self.options, &signs)?;
+                let progress = jobs[index].advance(self.options, &mut self.launchers, &self.blocked)?;
+                jobs[index].check_verdict(&progress, self.options, &signs)?;
+                if matches!(progress, Progress::Busy) {
+                    continue;
+                }
+                let mut job = jobs.remove(index);
                 let next = match progress {
-                    Progress::Busy => continue,
-                    Progress::Failed(failure) => {
-                        let (found, refusal) = (self.describe(job, failure)?, job.interference(Kind::RefusedCall));
-                        // The other runs would disturb the trials.
-                        let files: Vec<_> = jobs.drain(..).map(|job| job.files.clone()).collect();
-                        if let Some(found) = self.unless_own_doing(found, refusal)? {
-                            return Ok(Some(found));
-                        }
-                        files.iter().for_each(RunFiles::remove);
-                        break;
+                    Progress::Passed | Progress::Failed(_) if job.is_native => {
+                        self.after_native_run(&job, &progress)?;
+                        continue;
                     }
+                    Progress::Failed(failure) => match self.after_failure(&job, failure, std::mem::take(&mut jobs))? {
+                        Some(found) => return Ok(Some(found)),
+                        None => break,
+                    },
                     Progress::Passed if job.chaos.was_busy => {
-                        self.add_cost(job);
+                        self.add_cost(&job);
                         self.summary.overdue += 1;
-                        jobs.swap_remove(index).files.remove();
+                        job.files.remove();
                         continue;
                     }
                     Progress::Analysed(Analysis::Races, Findings { verdict: Conclusion::Races, .. })
@@ -105,19 +121,37 @@ impl Hunt<'_> {
                     {
                         return Ok(Some(job.found(Failure::Race)?));
                     }
-                    Progress::Passed => self.after_run(job)?,
-                    Progress::Analysed(analysis, findings) => self.after_analysis(job, analysis, findings),
+                    Progress::Analysed(analysis, findings) => self.after_analysis(&job, analysis, findings),
+                    Progress::Passed | Progress::Busy => self.after_run(&job, &jobs)?,
                 };
                 if let Some((analysis, time)) = next.filter(|(_, time)| !time.is_zero()) {
                     job.analyse(analysis, time, self.options, &self.blocked)?;
+                    jobs.insert(index, job);
                 } else {
-                    jobs.swap_remove(index).files.remove();
+                    job.files.remove();
                     self.summary.passed += 1;
                     on_passed();
-                    self.control()?;
+                    self.plan_native_run();
                 }
             }
         }
+    }
+
+    /// Returns the run of `job`, unless relive or one of the `others` has made it fail.
+    fn after_failure(&mut self, job: &Job, failure: Failure, others: Vec<Job>) -> Result<Option<Found>, Stop> {
+        let found = self.describe(job, failure)?;
+        let company = self.part_from(job, others)?;
+        let found = if found.skips_seconds() {
+            self.follow_skipped_seconds(&found).map(|()| None)?
+        } else if let Some(found) = self.unless_collision(found, company)? {
+            self.unless_own_doing(found, job.interference(Kind::RefusedCall))?
+        } else {
+            None
+        };
+        if found.is_none() {
+            job.files.remove();
+        }
+        Ok(found)
     }
 
     /// Describes the run of `job`, which has failed.
@@ -135,21 +169,41 @@ impl Hunt<'_> {
     }
 
     /// Starts the runs for which there is room, or ends those for which there is no more time.
-    fn start_or_end(&mut self, jobs: &mut Vec<Job>) -> io::Result<()> {
+    fn start_or_end(&mut self, jobs: &mut Vec<Job>) -> Result<(), HuntError> {
         let ended = self.summary.passed + self.summary.dropped();
-        let mut most = (self.options.jobs as u64).min(self.options.runs - ended);
+        let mut runs_left = self.options.runs - ended;
         if self.budget.time_left().is_zero() {
-            most = u64::from(ended == 0);
+            runs_left = u64::from(ended == 0);
+            self.is_native_run_due = false;
             // An analysis has a deadline of its own, and still reports what it has.
-            jobs.retain(|job| job.run == 1 || job.is_in_analysis() || self.may_hang(job));
+            jobs.retain(|job| job.run == 1 || job.is_in_analysis() || !job.is_native && self.may_hang(job));
         }
-        while (jobs.len() as u64) < most {
+        while self.has_room(jobs) {
             let Self { options, launchers, blocked, .. } = self;
-            let (run, experiment) = self.planner.next(options, &mut self.summary, self.budget.shortest_run());
-            let files = RunFiles(options.scratch.join(run.to_string()));
-            jobs.push(Job::start(options, (run, files), experiment, options.timeout, launchers, blocked)?);
+            let recorded = jobs.iter().filter(|job| !job.is_native).count();
+            if self.is_native_run_due && recorded == jobs.len() {
+                self.is_native_run_due = false;
+                jobs.push(Job::native(options, launchers, blocked)?);
+            } else if (recorded as u64) < runs_left {
+                let (run, experiment) = self.planner.next(options, &mut self.summary, self.budget.shortest_run());
+                let files = RunFiles(options.scratch.join(run.to_string()));
+                jobs.push(Job::start(options, (run, files), experiment, options.timeout, launchers, blocked)?);
+            } else {
+                break;
+            }
         }
+        self.summary.jobs = self.summary.jobs.max(jobs.len());
         Ok(())
+    }
+
+    fn has_room(&self, jobs: &[Job]) -> bool {
+        let capacity = &self.summary.capacity;
+        // A native run has no footprint, so nothing would show its collision.
+        let must_be_alone =
+            !capacity.shares_nothing() && (self.is_native_run_due || jobs.iter().any(|it| it.is_native));
+        // A run that is cut off leaves its temporary files behind.
+        let has_time = self.budget.time_left() > capacity.usual_time();
+        jobs.is_empty() || !must_be_alone && has_time && capacity.admits(jobs.iter())
     }
 
     /// Whether the run had taken far longer than all others when the time was up. Only its timeout can decide then.
@@ -166,10 +220,13 @@ impl Hunt<'_> {
     }
 
     /// Counts a run that has passed. Returns its analysis and the time for that, if it gets one.
-    fn after_run(&mut self, job: &Job) -> io::Result<Option<(Analysis, Duration)>> {
+    fn after_run(&mut self, job: &Job, others: &[Job]) -> io::Result<Option<(Analysis, Duration)>> {
+        let footprint = job.footprint(self.options)?;
+        self.summary.capacity.learn(job, &footprint);
+        self.remember(footprint, others);
         self.planner.learn(job, self.options, &mut self.summary)?;
         if self.summary.passed < USUAL_RUNS {
-            self.summary.usual.add(&Identity::read(None, &job.files.trace(), &job.files.output())?);
+            self.summary.usual.add(&job.identity(None)?);
         }
         self.add_cost(job);
         self.budget.add_run(job.elapsed());
@@ -180,7 +237,7 @@ impl Hunt<'_> {
         let time = match (job.is_mpi_job(), self.options.fails_on_races) {
             (true, _) => None,
             (false, true) => Some(self.budget.time_left()),
-            (false, false) => self.budget.reserve(job.run),
+            (false, false) => self.budget.reserve(job.run).filter(|_| may_give_hints(job)),
         };
         Ok(time.map(|time| (Analysis::Races, time)))
     }
@@ -209,4 +266,14 @@ impl Hunt<'_> {
         let time = (job.elapsed() * CANDIDATES_FACTOR + CANDIDATES_MARGIN).min(self.budget.time_left());
         (job.run.is_power_of_two() && job.run < self.options.runs).then_some((Analysis::Candidates, time))
     }
+}
+
+/// A race analysis of a virtual machine takes longer than a hunt has to spare, and shows the machine's own races.
+fn may_give_hints(job: &Job) -> bool {
+    let trace = job.files.trace();
+    let Ok(recording) = Recording::open(&trace) else { return false };
+    let has_threads =
+        |it: &relive_trace::recording::Process| it.threads.len() > 1 && !recording.is_at_syscall_level(it.index);
+    recording.processes().any(has_threads)
+        && binaries(&trace, &recording).iter().all(|(path, _)| VirtualMachine::language_of(path).is_none())
 }

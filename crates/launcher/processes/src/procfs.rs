@@ -186,7 +186,7 @@ fn parse_stat(path: &str) -> Option<ThreadState> {
 }
 
 /// The first word after `key` in a file that has a line for each key.
-fn value(path: &str, key: &str) -> Option<String> {
+pub(crate) fn value(path: &str, key: &str) -> Option<String> {
     let text = fs::read_to_string(path).ok()?;
     text.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next().map(str::to_owned)
 }

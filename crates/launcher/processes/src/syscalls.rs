@@ -47,6 +47,17 @@ pub fn cpu_time() -> Duration {
     of(general::RUSAGE_SELF.cast_signed()) + of(general::RUSAGE_CHILDREN)
 }
 
+/// Brings up the loopback interface of a new network namespace.
+pub(crate) fn start_loopback() -> Result<(), Errno> {
+    const SIOCSIFFLAGS: usize = 0x8914;
+    const IFF_UP: u64 = 1;
+    let socket = rustix::net::socket(rustix::net::AddressFamily::INET, rustix::net::SocketType::DGRAM, None)?;
+    let request = [u16::from_le_bytes(*b"lo").into(), 0, IFF_UP, 0, 0];
+    let fd = std::os::fd::AsRawFd::as_raw_fd(&socket) as usize;
+    // SAFETY: the kernel reads a `struct ifreq`.
+    unsafe { call(general::__NR_ioctl, [fd, SIOCSIFFLAGS, request.as_ptr().expose_provenance()]) }.map(drop)
+}
+
 /// What `strerror` says of `errno`.
 pub fn describe(errno: Errno) -> String {
     let text = errno.to_string();

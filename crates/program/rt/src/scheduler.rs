@@ -14,6 +14,7 @@ mod debugger;
 mod delaying;
 pub(crate) mod direct;
 mod driven;
+pub(crate) mod footprint;
 mod futex;
 pub(crate) mod holds;
 mod hooks;

@@ -42,6 +42,7 @@ pub mod edge_sources;
 pub mod error;
 pub mod fd_passing;
 pub mod fnv;
+pub mod footprint;
 pub mod interference;
 #[cfg(feature = "std")]
 pub mod job;

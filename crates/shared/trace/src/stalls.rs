@@ -2,6 +2,7 @@
 //!
 //! It is never stored, so its layout may change freely. `docs/internals/hunt.md` describes its use.
 
+use crate::footprint::FootprintLog;
 use core::sync::atomic::{AtomicU32, AtomicU64};
 
 /// The most changes of a run.
@@ -21,6 +22,10 @@ pub const NEXT_INTERACTION: u64 = 2;
 #[derive(Debug)]
 #[repr(C)]
 pub struct StallFile {
+    /// Unless this is 0, the run makes visits.
+    pub has_visits: AtomicU64,
+    /// What the run has used that another one might use too.
+    pub footprint: FootprintLog,
     /// The [`Change`]s to make. Unused entries are zero.
     pub changes: [[AtomicU64; 4]; CHANGES_MAX],
     /// The number of visits that were to be logged. It may exceed [`VISITS_MAX`].

@@ -140,11 +140,20 @@ fn show_failure(found: &Found, locks: Option<&Report>, options: &HuntArgs) -> Va
             "relive gave that run {changes}; --why shows where, and whether the failure needs that"
         ));
     }
+    if let Some(count) = found.beside {
+        let others = output::counted(count as u64, "other run");
+        message::say(format_args!(
+            "it did not fail again alone, so the load of {others} may have provoked the failure"
+        ));
+    }
     if let Some(recording) = Recording::open(&found.trace).ok().filter(Recording::ends_early) {
         message::say(format_args!("the recording ends before the run did: {}", why_it_ends(&recording, None)));
     }
     let changes: Value = found.made.iter().map(describe_change).collect();
-    json!({ "run": run, "kind": kind, "description": what, "seed": seed, "strategy": strategy, "changes": changes })
+    json!({
+        "run": run, "kind": kind, "description": what, "seed": seed, "strategy": strategy, "changes": changes,
+        "beside": found.beside,
+    })
 }
 
 /// Returns the failure's description for `--json`.

@@ -3,8 +3,8 @@
 use super::{DEFAULT_RUNS, HuntArgs, VARIATIONS};
 use crate::{message, output};
 use humantime::format_duration;
-use relive_hunt::Summary;
 use relive_hunt::report::length;
+use relive_hunt::{Shared, Summary};
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
@@ -35,6 +35,16 @@ pub(super) fn report_native_failures(summary: &Summary) {
         "no recorded run failed in {}, so there is no trace; hunt for longer, or loop over `relive record --keep-failed`",
         summary.passed
     ));
+}
+
+pub(super) fn mention_shared(summary: &Summary, options: &HuntArgs) {
+    let Some(Shared { name, can_be_isolated }) = summary.shared() else { return };
+    let advice = match summary.collision {
+        _ if *can_be_isolated && !options.isolate => "; with --isolate each job has its own",
+        None => "; if that does no harm, --jobs makes more",
+        Some(_) => "",
+    };
+    message::say(format_args!("the runs share {name}, so they went one at a time{advice}"));
 }
 
 fn mention_untried(summary: &Summary, options: &HuntArgs) {
@@ -91,6 +101,7 @@ pub(super) fn next_hunt(options: &HuntArgs, again: Option<&Path>) -> String {
     let flags = [
         ("--why", options.why && again.is_none()),
         ("--races", options.races),
+        ("--isolate", options.isolate),
         ("--allow-no-tests", options.allow_no_tests),
     ];
     words.extend(flags.into_iter().filter(|&(_, is_set)| is_set).map(|(flag, _)| flag.into()));
@@ -102,9 +113,7 @@ pub(super) fn next_hunt(options: &HuntArgs, again: Option<&Path>) -> String {
         add("--max-stall", format_duration(options.max_stall).to_string().as_ref());
     }
     options.vary.iter().for_each(|word| add("--vary", word.as_ref()));
-    if options.jobs > 1 {
-        add("--jobs", options.jobs.to_string().as_ref());
-    }
+    options.jobs.iter().for_each(|jobs| add("--jobs", jobs.to_string().as_ref()));
     options.check.iter().for_each(|check| add("--check", check));
     options.suppressions.iter().for_each(|file| add("--suppressions", file.as_ref()));
     match again {
@@ -123,6 +132,9 @@ pub(super) fn report_dropped(summary: &Summary, options: &HuntArgs) {
             output::counted(summary.overdue, "run"),
             format_duration(options.timeout)
         ));
+    }
+    if let Some((run, shared)) = summary.collision.as_ref().zip(summary.shared()) {
+        message::say(format_args!("dropped {run}: another run was using {}, and alone it passed", shared.name));
     }
     if summary.too_slow > 0 {
         let runs = output::counted(summary.too_slow, "run");

@@ -5,7 +5,7 @@ use super::{CAREFUL_REPEATS, Cause, Explanation, Limits};
 use crate::Made;
 use crate::experiments::changes::total;
 use crate::experiments::minimise::{least, minimise};
-use crate::experiments::sequential::Evidence;
+use crate::experiments::sequential::{Evidence, sides};
 use crate::experiments::{Experiment, RUNS_MAX, Stop, Trial, Trials, Verdict};
 use relive_trace::script::source;
 use relive_trace::stalls::{Action, Change, Kind, Visit};
@@ -39,9 +39,10 @@ pub struct ByChanges {
 }
 
 /// Makes a trial. It has no verdict unless it has had one of its changes.
-pub(super) fn trial(trials: &mut Trials<'_>, base: &Experiment, changes: &[Change]) -> Result<Rc<Trial>, Stop> {
+pub(super) fn trial(trials: &mut Trials<'_>, experiment: &Experiment) -> Result<Rc<Trial>, Stop> {
+    let changes = &experiment.changes;
     for _ in 0..ATTEMPTS {
-        let trial = trials.run(&base.with_changes(changes))?;
+        let trial = trials.run(experiment)?;
         if changes.is_empty() || !Made::among(&trial.visits, changes).is_empty() {
             return Ok(Rc::new(trial));
         }
@@ -67,7 +68,7 @@ pub(super) fn explain_by(
     changes: Vec<Change>,
 ) -> Result<Explanation, Stop> {
     let test = |trials: &mut Trials<'_>, changes: &[Change], earlier: Option<&Evidence>| {
-        trials.compare_by(earlier, |trials, is_with, _| trial(trials, base, if is_with { changes } else { &[] }))
+        trials.compare_by(earlier, sides(&base.with_changes(changes), &base.with_changes(&[])), trial)
     };
     let Some(evidence) = test(trials, &changes, None)? else { return Ok(Explanation::NONE) };
     let whole = Remainder { base, changes, evidence };
@@ -122,7 +123,7 @@ impl Remainder<'_> {
     fn replace(&mut self, trials: &mut Trials<'_>, changes: Vec<Change>) -> Result<Option<Rc<Trial>>, Stop> {
         let mut last = Rc::default();
         for _ in 0..trials.repeats {
-            last = trial(trials, self.base, &changes)?;
+            last = trial(trials, &self.base.with_changes(&changes))?;
             if last.verdict != Verdict::Fails {
                 return Ok(Some(last));
             }
@@ -181,7 +182,10 @@ impl Remainder<'_> {
         };
         let is_own = |it: &Visit| it.location.thread == passing.visits[index].location.thread;
         let later: Vec<&Visit> = passing.visits[index + 1..].iter().filter(|it| is_own(it) && may_stall(it)).collect();
-        least(later.len(), |at| Ok(self.replace(trials, vec![later[at].with(made.change.action)])?.is_some())).map(drop)
+        let base = self.base;
+        let moved = |at: usize| base.with_changes(&[later[at].with(made.change.action)]);
+        least(trials, later.len(), moved, |trials, _, it| Ok(self.replace(trials, it.changes.clone())?.is_some()))
+            .map(drop)
     }
 
     /// Bisects for the shortest length of the last stall, and takes a run with a shorter one as the passing run.
@@ -195,15 +199,18 @@ impl Remainder<'_> {
         };
         let mut lengths_ns: Vec<u64> = std::iter::successors(shorter(&length_ns), shorter).collect();
         lengths_ns.reverse();
-        let is_enough = |at: usize| {
-            let changes = [others, &[Change { action: Action::Stall(lengths_ns[at]), ..last }]].concat();
-            let Some(trial) = self.replace(trials, changes)? else { return Ok(true) };
+        let base = self.base;
+        let cut = |at: usize| {
+            base.with_changes(&[others, &[Change { action: Action::Stall(lengths_ns[at]), ..last }]].concat())
+        };
+        let is_enough = |trials: &mut Trials<'_>, at: usize, cut: &Experiment| {
+            let Some(trial) = self.replace(trials, cut.changes.clone())? else { return Ok(true) };
             if trial.verdict == Verdict::Passes {
                 (*too_short_ns, self.evidence.passing) = (lengths_ns[at], trial);
             }
             Ok(false)
         };
-        least(lengths_ns.len(), is_enough).map(drop)
+        least(trials, lengths_ns.len(), cut, is_enough).map(drop)
     }
 
     fn finish(self, too_short_ns: u64) -> Explanation {

@@ -128,7 +128,8 @@ fn explain_by(trials: &mut Trials<'_>, given: &Experiment) -> Result<Explanation
     let mut sources = Source::ALL.to_vec();
     sources.retain(|&source| source == Source::AtRandom || !source.readings(given).is_empty());
     let passing_shift = trials.within(0.5, RUNS_MAX, |trials| {
-        for shift in SHIFTS {
+        for (index, shift) in SHIFTS.into_iter().enumerate() {
+            trials.expect(SHIFTS[index + 1..].iter().take(index).map(|&shift| all_varied(given, &sources, shift)));
             if trials.has(&all_varied(given, &sources, shift), Verdict::Passes)? {
                 return Ok(Some(shift));
             }
@@ -139,12 +140,12 @@ fn explain_by(trials: &mut Trials<'_>, given: &Experiment) -> Result<Explanation
         passing_shift.flatten().into_iter().flat_map(|shift| sources.iter().map(move |&it| (shift, it)))
     {
         let varied = source.varied(given.clone(), shift, 0);
-        let in_turn = |trials: &mut Trials<'_>, is_with, round: u32| {
-            let steering = SCHEDULES[round as usize % SCHEDULES.len()];
-            Ok(Rc::new(trials.run(&if is_with { given } else { &varied }.steered(steering))?))
-        };
+        let in_turn =
+            |is_with, round| if is_with { given } else { &varied }.steered(SCHEDULES[round as usize % SCHEDULES.len()]);
         if trials.first(2, &varied, Verdict::Passes)?.is_some()
-            && let Some(evidence) = trials.compare_by(None, in_turn)?.filter(|it| !it.tally.needs_luck())
+            && let Some(evidence) = trials
+                .compare_by(None, in_turn, |it, next| it.run(next).map(Rc::new))?
+                .filter(|it| !it.tally.needs_luck())
         {
             trials.repeats = evidence.tally.repeats();
             let narrowed = trials.within(1.0, RUNS_MAX, |trials| narrow(trials, given, source, shift))?.flatten();
@@ -171,7 +172,12 @@ fn narrow(
     let readings = source.readings(given);
     let Some(last) = readings.len().checked_sub(1) else { return Ok(None) };
     let keeping = |kept| source.varied(given.clone(), shift, kept);
-    let index = least(last, |last| Ok(trials.insist(&keeping(last + 1), Verdict::Fails)?.verdict == Verdict::Fails))?;
+    let index = least(
+        trials,
+        last,
+        |last| keeping(last + 1),
+        |trials, _, kept| Ok(trials.insist(kept, Verdict::Fails)?.verdict == Verdict::Fails),
+    )?;
     let tested = trials.compare(&keeping(index + 1), &keeping(index))?;
     let Some(evidence) = tested.filter(|it| it.is_confirmed && it.passing.verdict == Verdict::Passes) else {
         return Ok(None);
@@ -237,10 +243,11 @@ pub(super) fn overrule(
         _ => return Ok(None),
     };
     let mut overruled = by_durations(trials, &given, Verdict::Passes)?;
-    for shift in SHIFTS {
+    let varied = |&shift: &u64| all_varied(&given, &[Source::Random, Source::AtRandom, Source::TimeStamp], shift);
+    for (index, shift) in SHIFTS.iter().enumerate() {
         if overruled.is_none() {
-            let varied = all_varied(&given, &[Source::Random, Source::AtRandom, Source::TimeStamp], shift);
-            overruled = turns(trials, [&given, &varied], Verdict::Passes, Source::Random)?;
+            trials.expect(SHIFTS[index + 1..].iter().map(varied));
+            overruled = turns(trials, [&given, &varied(shift)], Verdict::Passes, Source::Random)?;
         }
     }
     Ok(overruled)

@@ -8,6 +8,7 @@ use crate::generators::stalls::Stalls;
 use crate::generators::{Generator, Turns};
 use relive_trace::script::source;
 use relive_trace::stalls::Action;
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -46,23 +47,28 @@ fn search(trials: &mut Trials<'_>, base: &Experiment, plain: &Trial, max_stall: 
     // Nothing has held up the failed run for longer than it took.
     let max_stall = (max_stall / base.plan.clock_divisor.unwrap_or(1)).min(found.elapsed * 2);
     let at_old_place = found.made.first().filter(|made| made.stall().is_some());
-    let mut first = at_old_place.map(|made| vec![made.visit.with(Action::Stall(max_stall.as_nanos() as u64))]);
+    let first = at_old_place.map(|made| [made.visit.with(Action::Stall(max_stall.as_nanos() as u64))]);
+    let mut plans: VecDeque<Experiment> = first.iter().map(|changes| base.with_changes(changes)).collect();
     let (start, trials_before, mut tests, mut turns) = (Instant::now(), trials.count, 0, Turns::default());
-    for _ in 0..TURNS {
-        let most = if start.elapsed() < LITTLE_TIME { TRIALS.end } else { TRIALS.start };
-        if trials.count - trials_before >= most || tests == TESTS_MAX {
-            break;
+    let all = (0..TURNS).map(|_| turns.next().0);
+    let mut generators = all.filter(|it| !matches!(it, Generator::Vary(_) | Generator::EveryEndOfSecond));
+    loop {
+        while plans.len() < trials.width()
+            && let Some(drawn) = generators.find_map(|generator| stalls.draw(generator, max_stall, TRIES_PER_VISIT))
+        {
+            plans.push_back(base.with_changes(&drawn.changes));
         }
-        let generator =
-            Some(turns.next().0).filter(|it| !matches!(it, Generator::Vary(_) | Generator::EveryEndOfSecond));
-        let drawn = || Some(stalls.draw(generator?, max_stall, TRIES_PER_VISIT)?.changes);
-        let Some(changes) = first.take().or_else(drawn) else { continue };
-        let stalled = trial(trials, base, &changes)?;
+        let most = if start.elapsed() < LITTLE_TIME { TRIALS.end } else { TRIALS.start };
+        let Some(plan) = plans.pop_front().filter(|_| trials.count - trials_before < most && tests < TESTS_MAX) else {
+            break;
+        };
+        trials.expect(plans.iter().cloned());
+        let stalled = trial(trials, &plan)?;
         stalls.log.compare_with(&stalled.visits);
         // Among so many plans, one failure may well be chance.
-        if stalled.verdict == Verdict::Fails && trial(trials, base, &changes)?.verdict == Verdict::Fails {
+        if stalled.verdict == Verdict::Fails && trial(trials, &plan)?.verdict == Verdict::Fails {
             tests += 1;
-            if let pair @ Explanation::Pair(_) = explain_by(trials, base, changes)? {
+            if let pair @ Explanation::Pair(_) = explain_by(trials, base, plan.changes)? {
                 return Ok(pair);
             }
         }

@@ -6,7 +6,7 @@
 use super::edits::{self, Domain, continued, postponed, preemptions};
 use super::{CAREFUL_REPEATS, CLEAR_PREEMPTIONS, Cause, Explanation, Limits, Pair, differences, inputs, windows};
 use crate::experiments::minimise::{least, minimise};
-use crate::experiments::sequential::Evidence;
+use crate::experiments::sequential::{Evidence, sides};
 use crate::experiments::{Experiment, RUNS_MAX, Stop, Trial, Trials, Verdict};
 use crate::runs::script::Given;
 use relive_session::record::Steering;
@@ -77,7 +77,9 @@ pub(super) fn explain(trials: &mut Trials<'_>, limits: Limits) -> Result<Explana
         return Ok(own);
     }
     for seed in (1..=RANDOM_RUNS_IF_SEEN).filter(|_| log.iter().any(|it| it.thread_key != it.process_key)) {
-        let other = trials.run(&shrinker.base.steered(Steering::OtherSeed(found.chaos.seed.wrapping_add(seed))))?;
+        let with_seed = |step| shrinker.base.steered(Steering::OtherSeed(found.chaos.seed.wrapping_add(step)));
+        trials.expect((seed + 1..=RANDOM_RUNS_IF_SEEN).map(with_seed));
+        let other = trials.run(&with_seed(seed))?;
         if other.verdict == Verdict::Fails && !other.is_too_long {
             return shrinker.shrink(trials, &other.thread_runs, &other.files.paths().trace());
         }
@@ -142,7 +144,8 @@ impl Shrinker {
         best: &mut Rc<Trial>,
         experiments: &[Experiment],
     ) -> Result<bool, Stop> {
-        for experiment in experiments {
+        for (index, experiment) in experiments.iter().enumerate() {
+            trials.expect(experiments[index + 1..].iter().cloned());
             let trial = self.study(trials.insist(experiment, best.verdict)?);
             if trial.verdict == best.verdict && count(&trial) < count(best) {
                 *best = trial;
@@ -240,9 +243,10 @@ impl Shrinker {
     }
 
     fn test(&mut self, trials: &mut Trials<'_>, runs: &Evidence) -> Result<Option<Evidence>, Stop> {
-        trials.compare_by(None, |trials, is_with, _| {
-            let model = if is_with { &runs.failing } else { &runs.passing };
-            let again = self.study(trials.run(&self.base.with_script(&model.thread_runs))?);
+        let [with, without] = [&runs.failing, &runs.passing].map(|model| self.base.with_script(&model.thread_runs));
+        trials.compare_by(None, sides(&with, &without), |trials, experiment| {
+            let model = if *experiment == with { &runs.failing } else { &runs.passing };
+            let again = self.study(trials.run(experiment)?);
             if again.verdict != model.verdict {
                 self.surprise = Some((Rc::clone(&again), Some(Rc::clone(model))));
             }
@@ -274,6 +278,7 @@ impl Shrinker {
             return Ok(self.last_passing.clone().map(|passing| (passing, false)));
         }
         for seed in 0..if self.can_pass { RANDOM_RUNS_IF_SEEN } else { RANDOM_RUNS } {
+            trials.expect((seed + 1..).map(|seed| self.base.steered(Steering::OtherSeed(seed))));
             let mut random = self.study(trials.run(&self.base.steered(Steering::OtherSeed(seed)))?);
             if random.verdict == Verdict::Passes {
                 trials.within(EDITING_SHARE, EDITING_RUNS, |trials| self.reduce(trials, &mut random))?;
@@ -289,7 +294,19 @@ impl Shrinker {
     /// Bisects for a prefix of the schedule that keeps its verdict, which the empty one does not.
     fn shorten(&mut self, trials: &mut Trials<'_>, best: &mut Rc<Trial>) -> Result<(), Stop> {
         let whole = Rc::clone(best);
-        least(whole.thread_runs.len().saturating_sub(1), |last| self.replace(trials, best, &whole.thread_runs[..=last]))
+        self.bisect(trials, best, whole.thread_runs.len().saturating_sub(1), |last| whole.thread_runs[..=last].to_vec())
+    }
+
+    /// Replaces `best` by the run of the `script` with the least number below `most` that keeps its verdict.
+    pub(super) fn bisect(
+        &mut self,
+        trials: &mut Trials<'_>,
+        best: &mut Rc<Trial>,
+        most: usize,
+        script: impl Fn(usize) -> Vec<ThreadRun>,
+    ) -> Result<(), Stop> {
+        let base = self.base.clone();
+        least(trials, most, |at| base.with_script(&script(at)), |trials, _, it| self.replace(trials, best, &it.script))
             .map(drop)
     }
 

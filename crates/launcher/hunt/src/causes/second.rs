@@ -6,7 +6,7 @@ use super::changes::{Remainder, trial};
 use super::{Cause, Explanation, Limits};
 use crate::Found;
 use crate::experiments::changes::{Made, SECOND, phase_before, phase_of};
-use crate::experiments::sequential::Evidence;
+use crate::experiments::sequential::{Evidence, sides};
 use crate::experiments::{Experiment, Stop, Trials, Verdict};
 use relive_sys::linux::clock::monotonic_ns;
 use relive_trace::script::source;
@@ -44,16 +44,16 @@ pub(super) fn explain(trials: &mut Trials<'_>, limits: Limits) -> Result<Explana
         .map(|time| Experiment { phase: Some(phase_before(offset + time)), ..found.with_inputs(&[source::RANDOM]) });
     let changes = vec![made.visit.with(Action::Stall(length.as_nanos() as u64))];
     // Each trial takes a second, so one of each kind must speak for the idea.
-    let passing = trial(trials, &without, &changes)?;
-    let failing = if passing.verdict == Verdict::Passes { trial(trials, &with, &changes)? } else { Rc::default() };
+    let passing = trial(trials, &without.with_changes(&changes))?;
+    let has_passed = passing.verdict == Verdict::Passes;
+    let failing = if has_passed { trial(trials, &with.with_changes(&changes))? } else { Rc::default() };
     if failing.verdict != Verdict::Fails {
         return Ok(Explanation::NONE);
     }
     let mut rest = Remainder { base: &with, changes, evidence: Evidence::unconfirmed(failing, passing) };
     rest.postpone(trials)?;
-    let by_phase =
-        |trials: &mut Trials<'_>, is_with, _| trial(trials, if is_with { &with } else { &without }, &rest.changes);
-    let Some(evidence) = trials.compare_by(None, by_phase)? else { return Ok(Explanation::NONE) };
+    let [with, without] = [&with, &without].map(|it| it.with_changes(&rest.changes));
+    let Some(evidence) = trials.compare_by(None, sides(&with, &without), trial)? else { return Ok(Explanation::NONE) };
     let made = Made::among(&evidence.failing.visits, &rest.changes)[0];
     Ok(Explanation::of(evidence, Cause::EndOfSecond(made)))
 }

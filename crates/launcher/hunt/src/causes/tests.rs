@@ -126,7 +126,7 @@ impl Bug {
 }
 
 impl Oracle for Model {
-    fn run(&mut self, experiment: &Experiment, _: Option<Instant>) -> Result<Trial, Stop> {
+    fn run(&mut self, experiment: &Experiment, _: &[Experiment], _: Option<Instant>) -> Result<Trial, Stop> {
         self.runs_left = self.runs_left.checked_sub(1).ok_or(Stop::Interrupted(2))?;
         let (times, thread_runs) = match experiment.plan.steering {
             steering if steering.is_plain() || steering == Steering::Script => execute(&experiment.script),
@@ -181,7 +181,7 @@ impl Model {
                 1 => Experiment::default().with_changes(&orders.collect::<Vec<_>>()),
                 _ => Experiment::default(),
             };
-            let trial = self.run(&experiment, None).unwrap();
+            let trial = self.run(&experiment, &[], None).unwrap();
             let Some(failure) = trial.identity.failure else { continue };
             return Found {
                 run: 2,
@@ -190,6 +190,7 @@ impl Model {
                 trace: "none".into(),
                 output: Default::default(),
                 doubt: None,
+                beside: None,
                 made: Made::among(&trial.visits, &experiment.changes),
                 experiment,
                 identity: trial.identity,

@@ -2,7 +2,7 @@
 //! to the last store and the first load that the failure needs.
 
 use super::schedule::Shrinker;
-use crate::experiments::minimise::{least, minimise};
+use crate::experiments::minimise::minimise;
 use crate::experiments::{Stop, Trial, Trials, Verdict};
 use relive_trace::script::{ThreadRun, Window};
 use std::rc::Rc;
@@ -61,7 +61,7 @@ pub(super) fn shrink(
         for cut in cuts {
             let (Some(window), whole) = (window_of(best), Rc::clone(best)) else { break };
             let script = |kept| with(&whole, &[index], Some(cut(window, kept as u64)));
-            least(window.steps as usize, |kept| shrinker.replace(trials, best, &script(kept)))?;
+            shrinker.bisect(trials, best, window.steps as usize, script)?;
         }
     }
     if windows(best).is_empty() {

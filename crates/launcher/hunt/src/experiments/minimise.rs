@@ -1,21 +1,39 @@
 //! Makes an experiment smaller. A trial that fails by chance can mislead this, so the result is only a proposal, and the
 //! [sequential test](super::sequential) decides.
 
-use super::Stop;
+use super::{Experiment, Stop, Trials};
+use std::collections::VecDeque;
 use std::ops::Range;
 
-/// Bisects for the least number up to `most` that `holds`, which `most` itself does.
-pub(crate) fn least(most: usize, mut holds: impl FnMut(usize) -> Result<bool, Stop>) -> Result<usize, Stop> {
+/// Bisects for the least number up to `most` whose `experiment` `holds`, which that of `most` does.
+pub(crate) fn least(
+    trials: &mut Trials<'_>,
+    most: usize,
+    experiment: impl Fn(usize) -> Experiment,
+    mut holds: impl FnMut(&mut Trials<'_>, usize, &Experiment) -> Result<bool, Stop>,
+) -> Result<usize, Stop> {
     let mut open = 0..most;
     while !open.is_empty() {
         let middle = open.start.midpoint(open.end);
-        if holds(middle)? {
+        trials.expect(middles(open.clone()).skip(1).map(&experiment));
+        if holds(trials, middle, &experiment(middle))? {
             open.end = middle;
         } else {
             open.start = middle + 1;
         }
     }
     Ok(open.end)
+}
+
+/// The numbers that a bisection of `open` may try, level by level.
+fn middles(open: Range<usize>) -> impl Iterator<Item = usize> {
+    let mut ranges = VecDeque::from([open]);
+    std::iter::from_fn(move || {
+        let range = ranges.pop_front()?;
+        let middle = range.start.midpoint(range.end);
+        ranges.extend([range.start..middle, middle + 1..range.end].into_iter().filter(|half| !half.is_empty()));
+        Some(middle)
+    })
 }
 
 /// Removes ever smaller groups from a list of `count` perturbations, until no single one can go (delta debugging).

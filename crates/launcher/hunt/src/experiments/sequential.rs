@@ -61,6 +61,20 @@ impl Tally {
         self.with.failed == 0 || self.with.runs <= self.without.runs
     }
 
+    fn side(&mut self, is_with: bool) -> &mut Count {
+        if is_with { &mut self.with } else { &mut self.without }
+    }
+
+    /// The side and the round of each further trial, if all go as the side's earlier ones mostly did, or as a cause makes them.
+    fn next_trials(mut self) -> impl Iterator<Item = (bool, u32)> {
+        std::iter::from_fn(move || {
+            let is_with = self.verdict().is_none().then(|| self.is_turn_of_perturbation())?;
+            let count = self.side(is_with);
+            count.add(if count.runs == 0 { is_with } else { count.rate() > 0.5 });
+            Some((is_with, count.runs - 1))
+        })
+    }
+
     /// Whether the perturbation brings the failure about only in some runs.
     pub(crate) fn needs_luck(self) -> bool {
         self.with.rate() < 0.7
@@ -88,24 +102,31 @@ impl Evidence {
     }
 }
 
+/// The experiments of a test whose rounds are all alike.
+pub(crate) fn sides<'a>(with: &'a Experiment, without: &'a Experiment) -> impl Fn(bool, u32) -> Experiment + 'a {
+    move |is_with, _| if is_with { with } else { without }.clone()
+}
+
 impl Trials<'_> {
     pub(crate) fn compare(&mut self, with: &Experiment, without: &Experiment) -> Result<Option<Evidence>, Stop> {
-        self.compare_by(None, |trials, is_with, _| Ok(Rc::new(trials.run(if is_with { with } else { without })?)))
+        self.compare_by(None, sides(with, without), |trials, experiment| trials.run(experiment).map(Rc::new))
     }
 
-    /// `trial` makes one with or without the perturbation, and gets the number of earlier ones on that side. The trials
-    /// without it that led to `earlier` count again.
+    /// `experiment` plans a trial with or without the perturbation, and gets the number of earlier ones on that side.
+    /// `trial` makes it. The trials without the perturbation that led to `earlier` count again.
     pub(crate) fn compare_by(
         &mut self,
         earlier: Option<&Evidence>,
-        mut trial: impl FnMut(&mut Self, bool, u32) -> Result<Rc<Trial>, Stop>,
+        experiment: impl Fn(bool, u32) -> Experiment,
+        mut trial: impl FnMut(&mut Self, &Experiment) -> Result<Rc<Trial>, Stop>,
     ) -> Result<Option<Evidence>, Stop> {
         let mut tally = Tally { without: earlier.map(|it| it.tally.without).unwrap_or_default(), ..Tally::default() };
         let (mut failing, mut passing) = (None, earlier.map(|it| Rc::clone(&it.passing)));
         while tally.verdict().is_none() {
             let is_with = tally.is_turn_of_perturbation();
-            let count = if is_with { &mut tally.with } else { &mut tally.without };
-            let made = match trial(self, is_with, count.runs) {
+            self.expect(tally.next_trials().skip(1).map(|(is_with, round)| experiment(is_with, round)));
+            let count = tally.side(is_with);
+            let made = match trial(self, &experiment(is_with, count.runs)) {
                 Err(Stop::OutOfTime) if failing.is_some() && passing.is_some() => break,
                 made => made?,
             };

@@ -15,6 +15,7 @@ use relive_processes::launch::signals::BlockedSignals;
 use relive_timeline::interleaving::{Comparison, Row};
 use relive_trace::stalls::Action;
 use relive_why::scene_at;
+use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::rc::Rc;
@@ -151,10 +152,14 @@ impl Calibration<'_> {
         passing.map_or_else(|| self.trials.run(&self.plain).map(Rc::new), Ok)
     }
 
-    /// Whether the run fails as the hunt's did.
-    fn fails(&mut self, mut aimed: Experiment, aimer: &mut dyn Aimer) -> Result<bool, Stop> {
+    fn completed(&self, mut aimed: Experiment) -> Experiment {
         (aimed.seed, aimed.plan.clock_divisor) = (self.plain.seed, self.plain.plan.clock_divisor);
-        let trial = self.trials.run(&aimed)?;
+        aimed
+    }
+
+    /// Whether the run fails as the hunt's did.
+    fn fails(&mut self, aimed: Experiment, aimer: &mut dyn Aimer) -> Result<bool, Stop> {
+        let trial = self.trials.run(&self.completed(aimed))?;
         if trial.verdict == Verdict::Passes {
             aimer.learn(Run { trace: &trial.files.paths().trace(), visits: &trial.visits });
         }
@@ -176,12 +181,18 @@ impl Calibration<'_> {
             aim,
         };
         let mut aimer = Again { recipe: &recipe, runtime: self.runtime }.aimer(plain, options);
-        let start = Instant::now();
+        let (start, mut planned) = (Instant::now(), VecDeque::new());
         let rate = &mut recipe.old_build;
         while has_runs_left(rate.runs, MEASURED_RUNS, start + MEASURING_TIME)
             || rate.failed == 0 && has_runs_left(rate.runs, 0..=MEASURED_RUNS_OF_RARE, start + SEARCH_TIME)
         {
-            match self.fails(aimer.next().ok_or(NoRecipe::NeverWorked)?, &mut *aimer) {
+            let count = self.trials.width().min(MEASURED_RUNS.start().saturating_sub(rate.runs).max(2) as usize);
+            let more: Vec<Experiment> =
+                (planned.len()..count).filter_map(|_| Some(self.completed(aimer.next()?))).collect();
+            planned.extend(more);
+            let aimed = planned.pop_front().ok_or(NoRecipe::NeverWorked)?;
+            self.trials.expect(planned.iter().cloned());
+            match self.fails(aimed, &mut *aimer) {
                 Err(Stop::OutOfTime) if rate.failed > 0 => break,
                 fails => rate.failed += u32::from(fails?),
             }

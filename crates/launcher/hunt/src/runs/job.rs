@@ -1,38 +1,40 @@
-//! One run of a hunt: a recording, then the user's check, then perhaps a race analysis. A child process does each stage.
+//! One run of a hunt: a recording or a native run, then the user's check, then perhaps a race analysis. A child process does
+//! each stage.
+
+mod verdict;
 
 use super::files::RunFiles;
-use super::launchers::{GRACE, Launcher, Launchers, Reply, Request};
-use super::script::{Script, stall_file, visits_in};
+use super::footprint::Footprint;
+use super::launchers::{GRACE, Launcher, Launchers, Reply, Request, Seat};
+use super::leftovers::{kill_descendants, kill_group};
+use super::script::{Script, footprint_in, stall_file, visits_in};
 use super::shared_file::SharedFile;
-use super::trouble::Finished;
 use crate::experiments::Experiment;
-use crate::experiments::changes::{self, Made, phase_before, phase_of};
+use crate::experiments::changes::{self, Made, SECOND, phase_before, phase_of};
 use crate::experiments::identity::Identity;
-use crate::runners::KnownSigns;
-use crate::{Failure, Findings, Found, HuntError, HuntOptions, NoTest};
+use crate::{Failure, Findings, Found, HuntError, HuntOptions};
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::{Outcome, SupervisedChild};
-use relive_processes::{procfs, wrapper};
-use relive_session::mpi::JobTrace;
+use relive_processes::syscalls::cpu_time;
+use relive_processes::wrapper;
 use relive_session::record::{Plan, Steering};
 use relive_store::failure::failed_process;
-use relive_trace::interference;
-use relive_trace::job::{rank_folder, ranks_in};
-use relive_trace::manifest::{self, Chaos, Hang, Manifest, State};
+use relive_trace::manifest::{Chaos, Manifest};
 use relive_trace::recording::Recording;
 use relive_trace::script::ThreadRun;
 use relive_trace::stalls::{Kind, Visit};
 use rustix::process::Signal;
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::BorrowedFd;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// The exit status for a failure of relive itself.
-const OWN_FAILURE: u8 = 125;
+/// A run may start this much after its phase of the wall clock, so that several can start in one second.
+const PHASE_TOLERANCE: Duration = Duration::from_millis(30);
 
 /// What the race detector looks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +47,9 @@ pub(crate) enum Analysis {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Record,
+    Native,
+    /// The run has passed so far. Its check waits for that of another run, because relive can't see what checks share.
+    BeforeCheck,
     Check,
     Analysis(Analysis),
 }
@@ -67,6 +72,11 @@ pub(crate) struct Job {
     stage: Stage,
     /// `None` between stages.
     worker: Option<Worker>,
+    /// `None` once the run has been judged.
+    seat: Option<Seat>,
+    /// Present during its check.
+    turn_to_check: Option<Rc<()>>,
+    pub(crate) is_native: bool,
     was_cut_short: bool,
     pub(crate) started: Instant,
     /// When the current stage is ended. A recording has its own timeout.
@@ -82,11 +92,31 @@ pub(crate) struct Job {
 #[derive(Debug)]
 enum Worker {
     Launcher(Launcher),
-    /// The check, or an analysis.
+    /// The native run, the check, or an analysis.
     Other(SupervisedChild),
 }
 
 impl Job {
+    fn new(run: u64, files: RunFiles, seat: Seat) -> Self {
+        Self {
+            run,
+            files,
+            experiment: Experiment::default(),
+            stage: Stage::Record,
+            worker: None,
+            seat: Some(seat),
+            turn_to_check: None,
+            is_native: false,
+            was_cut_short: false,
+            started: Instant::now(),
+            deadline: None,
+            chaos: Chaos::default(),
+            manifest: None,
+            script: None,
+            stalls: None,
+        }
+    }
+
     /// Starts the recording of the run with this number and these files.
     pub(crate) fn start(
         options: &HuntOptions<'_>,
@@ -95,43 +125,45 @@ impl Job {
         timeout: Duration,
         launchers: &mut Launchers,
         blocked: &BlockedSignals,
-    ) -> io::Result<Self> {
+    ) -> Result<Self, HuntError> {
         let Experiment { seed, plan, script, changes, given, phase } = &experiment;
         let script = options.logs_thread_runs.then(|| Script::new(script, given.as_ref())).transpose()?;
         let has_visits =
             plan.steering.is_plain() || matches!(plan.steering, Steering::Holds(_) | Steering::DelayedStores(_));
-        let stalls = if has_visits { stall_file(changes)? } else { None };
+        let stalls = stall_file(has_visits.then_some(changes))?;
         let request = Request {
             trace: files.trace().into(),
             output: files.output().map(Into::into),
             hunt: std::process::id(),
             seed: *seed,
             timeout,
-            plan: Plan {
-                script: script.as_ref().map(|script| script.0.path()),
-                stalls: stalls.as_ref().map(SharedFile::path),
-                stall_time: changes::total(changes),
-                ..plan.clone()
-            },
+            plan: Plan { stall_time: changes::total(changes), ..plan.clone() },
         };
-        if let Some(phase) = *phase {
-            std::thread::sleep(phase_before(phase_of(SystemTime::now()) + phase_before(phase)));
-        }
-        let launcher = launchers.start(options, &request, blocked)?;
-        Ok(Self {
-            run,
-            files,
-            experiment,
-            stage: Stage::Record,
-            worker: Some(Worker::Launcher(launcher)),
-            was_cut_short: false,
-            started: Instant::now(),
-            deadline: None,
-            chaos: Chaos::default(),
-            manifest: None,
-            script,
-            stalls,
-        })
+        let mut seat = launchers.take(options)?;
+        let delay = phase.map(|phase| phase_before(phase_of(SystemTime::now()) + phase_before(phase)));
+        delay.filter(|&delay| delay + PHASE_TOLERANCE < SECOND).inspect(|&delay| std::thread::sleep(delay));
+        let shared = [script.as_ref().map(|script| &script.0), stalls.as_ref()];
+        let launcher = seat.record(options, request, shared, blocked)?;
+        let mut job = Self::new(run, files, seat);
+        (job.worker, job.experiment, job.script, job.stalls) =
+            (Some(Worker::Launcher(launcher)), experiment, script, stalls);
+        Ok(job)
+    }
+
+    /// Starts the program without relive.
+    pub(crate) fn native(
+        options: &HuntOptions<'_>,
+        launchers: &mut Launchers,
+        blocked: &BlockedSignals,
+    ) -> Result<Self, HuntError> {
+        let mut job = Self::new(0, RunFiles(options.scratch.join("native")), launchers.take(options)?);
+        job.is_native = true;
+        let [stdout, stderr] = job.files.output().map(File::create);
+        let mut command = Command::new(&options.command[0]);
+        command.args(&options.command[1..]).stdin(Stdio::null()).stdout(stdout?).stderr(stderr?).process_group(0);
+        options.test_programs.inspect(|programs| programs.prepare(&mut command));
+        job.begin(Stage::Native, &mut command, options.timeout, blocked)?;
+        Ok(job)
     }
 
     /// Readable once the current stage may have ended.
@@ -142,27 +174,27 @@ impl Job {
         })
     }
 
-    /// How the current stage has ended, if it has. A launcher that can make another run goes back to `launchers`.
-    fn poll(&mut self, launchers: &mut Launchers) -> io::Result<Option<Outcome>> {
+    /// How the current stage has ended, if it has.
+    fn poll(&mut self) -> io::Result<Option<Outcome>> {
+        let cpu_time_before = cpu_time();
         let reply = match &mut self.worker {
             Some(Worker::Launcher(launcher)) => launcher.reply()?,
             Some(Worker::Other(child)) => child.try_wait()?.map_or(Reply::Busy, Reply::Ended),
             None => unreachable!("a job is dropped or gets a new stage when its last one has ended"),
         };
-        Ok(match reply {
-            Reply::Busy if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) => Some(self.end()),
-            Reply::Busy => None,
-            Reply::Done => {
-                if let Some(Worker::Launcher(launcher)) = self.worker.take() {
-                    launchers.keep(launcher);
-                }
-                Some(Outcome::Exited(0))
+        if matches!(reply, Reply::Busy) {
+            return Ok(self.deadline.is_some_and(|deadline| Instant::now() >= deadline).then(|| self.end()));
+        }
+        match (self.worker.take(), reply, &mut self.seat) {
+            (Some(Worker::Launcher(launcher)), Reply::Done, Some(seat)) => seat.keep(launcher),
+            (Some(Worker::Other(program)), ..) if self.stage == Stage::Native => {
+                // The time of a child is added when it is reaped.
+                self.chaos.cpu_us = Some(cpu_time().saturating_sub(cpu_time_before).as_micros() as u64);
+                kill_group(program.pid());
             }
-            Reply::Ended(outcome) => {
-                self.worker = None;
-                Some(outcome)
-            }
-        })
+            _ => {}
+        }
+        Ok(Some(if let Reply::Ended(outcome) = reply { outcome } else { Outcome::Exited(0) }))
     }
 
     /// Starts the next stage if the current one has ended.
@@ -172,20 +204,32 @@ impl Job {
         launchers: &mut Launchers,
         blocked: &BlockedSignals,
     ) -> Result<Progress, HuntError> {
-        let Some(outcome) = self.poll(launchers)? else { return Ok(Progress::Busy) };
+        let ended = if self.stage == Stage::BeforeCheck { Some(Outcome::Exited(0)) } else { self.poll()? };
+        let Some(outcome) = ended else { return Ok(Progress::Busy) };
+        let unless_zero = |failure: fn(Outcome) -> Failure| (outcome != Outcome::Exited(0)).then(|| failure(outcome));
         let failure = match self.stage {
             Stage::Record => self.judge_recording(outcome)?,
-            Stage::Check => (outcome != Outcome::Exited(0)).then_some(Failure::Check(outcome)),
+            Stage::Native if self.was_cut_short => Some(Failure::Timeout),
+            Stage::Native => unless_zero(Failure::Ended),
+            Stage::BeforeCheck | Stage::Check => unless_zero(Failure::Check),
             Stage::Analysis(analysis) => return Ok(Progress::Analysed(analysis, self.findings(outcome)?)),
         };
-        match (failure, options.check) {
-            (Some(failure), _) => Ok(Progress::Failed(failure)),
-            (None, Some(check)) if self.stage == Stage::Record => {
+        if let Some(check) = options.check.filter(|_| failure.is_none() && self.stage != Stage::Check) {
+            self.stage = Stage::BeforeCheck;
+            self.turn_to_check = launchers.turn_to_check(options);
+            if self.turn_to_check.is_some() {
                 self.begin(Stage::Check, &mut self.files.check(check)?, options.timeout, blocked)?;
-                Ok(Progress::Busy)
             }
-            (None, _) => Ok(Progress::Passed),
+            return Ok(Progress::Busy);
         }
+        self.turn_to_check = None;
+        launchers.give_back(self.seat.take().expect("a run is judged once"));
+        Ok(failure.map_or(Progress::Passed, Progress::Failed))
+    }
+
+    /// Whether it can go on without an event.
+    pub(crate) fn is_ready(&self, launchers: &Launchers, options: &HuntOptions<'_>) -> bool {
+        self.stage == Stage::BeforeCheck && launchers.turn_to_check(options).is_some()
     }
 
     /// Whether the run has passed, and is being analysed.
@@ -200,6 +244,7 @@ impl Job {
         time: Duration,
         blocked: &BlockedSignals,
     ) -> io::Result<()> {
+        self.seat.iter().try_for_each(|seat| seat.enter(command))?;
         wrapper::tie(command);
         let child = blocked.with_original_state(|| command.spawn())?;
         self.worker = Some(Worker::Other(SupervisedChild::new(child)?));
@@ -239,6 +284,15 @@ impl Job {
         self.stalls.as_ref().map_or(Ok(Vec::new()), visits_in)
     }
 
+    pub(crate) fn footprint(&self, options: &HuntOptions<'_>) -> io::Result<Footprint> {
+        let has_log = |_: &&SharedFile| self.manifest.is_some() || self.stage == Stage::Record && self.worker.is_some();
+        self.stalls.as_ref().filter(has_log).map_or(Ok(Footprint::default()), |file| footprint_in(file, options))
+    }
+
+    pub(crate) fn identity(&self, failure: Option<Failure>) -> io::Result<Identity> {
+        Identity::read(failure, &self.files.trace(), &self.files.output())
+    }
+
     /// The most that its stalls really take.
     pub(crate) fn stall_time(&self) -> Duration {
         changes::total(&self.experiment.changes) * self.experiment.plan.clock_divisor.unwrap_or(1)
@@ -259,10 +313,11 @@ impl Job {
             trace: self.files.trace(),
             output: self.files.output(),
             doubt: None,
+            beside: None,
             made: self.made(&self.visits()?),
             process_keys: self.script.as_ref().map_or(Ok(Vec::new()), Script::process_keys)?,
             experiment: self.experiment.clone(),
-            identity: Identity::read(Some(failure), &self.files.trace(), &self.files.output())?,
+            identity: self.identity(Some(failure))?,
             at_random: self.manifest.as_ref().and_then(|manifest| Some(manifest.start.as_ref()?.random.clone())),
             process: failed_number(&self.files.trace()).unwrap_or(0),
             started: SystemTime::now() - self.elapsed(),
@@ -270,98 +325,6 @@ impl Job {
             thread_runs: self.thread_runs()?,
             inputs: self.script.as_ref().map_or(Ok(Vec::new()), Script::inputs)?,
         })
-    }
-
-    /// How the run ended, and its strategy. `None` if the trace is incomplete.
-    fn read_ending(&mut self) -> Option<(manifest::Outcome, Chaos)> {
-        let trace = self.files.trace();
-        self.manifest = Manifest::read(&trace).ok();
-        match &self.manifest {
-            Some(manifest) if manifest.state == State::Complete => manifest.outcome.zip(manifest.chaos.clone()),
-            Some(_) => None,
-            None => JobTrace::open(&trace).ok()?.ending_under_chaos(),
-        }
-    }
-
-    /// The finished recording, or that of each rank.
-    fn finished(&self) -> Vec<Finished> {
-        let trace = self.files.trace();
-        if let Some(manifest) = self.manifest.clone() {
-            return vec![Finished { folder: trace, manifest }];
-        }
-        let ranks = ranks_in(&trace).into_iter().map(|rank| rank_folder(&trace, rank));
-        ranks.filter_map(|folder| Some(Finished { manifest: Manifest::read(&folder).ok()?, folder })).collect()
-    }
-
-    /// What the first interference of this kind was in the finished recording.
-    pub(crate) fn interference(&self, kind: interference::Kind) -> Option<String> {
-        self.finished().iter().find_map(|finished| finished.interference(kind))
-    }
-
-    /// Reads how the program ended from the manifest, because the recorder's exit status may be its own.
-    fn judge_recording(&mut self, recorder: Outcome) -> Result<Option<Failure>, HuntError> {
-        let Some((outcome, chaos)) = self.read_ending() else {
-            let message = self.own_lines()?.pop();
-            let message = message.unwrap_or_else(|| "record a run: the recorder ended without a trace".to_owned());
-            // After an incomplete trace the recorder still exits with the program's status.
-            let status = if recorder.exit_status() > OWN_FAILURE { recorder.exit_status() } else { OWN_FAILURE };
-            return Err(HuntError::Record { status, message });
-        };
-        self.chaos = chaos;
-        Ok(match (self.chaos.hang, outcome) {
-            (Some(Hang::Deadlock), _) => Some(Failure::Deadlock),
-            (Some(Hang::Timeout), _) => Some(Failure::Timeout),
-            (None, manifest::Outcome::Exited(0)) => None,
-            (None, _) => Some(Failure::Ended(outcome.into())),
-        })
-    }
-
-    /// The lines that the recorder and the runtime have printed.
-    pub(crate) fn own_lines(&self) -> io::Result<Vec<String>> {
-        let [_, stderr] = self.files.output();
-        let said = fs::read(stderr)?;
-        let said = String::from_utf8_lossy(&said);
-        Ok(said.lines().filter_map(|line| Some(line.strip_prefix("relive: ")?.to_owned())).collect())
-    }
-
-    /// Refuses a verdict that says nothing about the program: no test has run, a program could not be recorded, relive
-    /// itself was in trouble, or a passing run was not recorded to its end.
-    pub(crate) fn check_verdict(
-        &self,
-        progress: &Progress,
-        options: &HuntOptions<'_>,
-        signs: &KnownSigns,
-    ) -> Result<(), HuntError> {
-        if !matches!(progress, Progress::Passed | Progress::Failed(_)) {
-            return Ok(());
-        }
-        let finished = self.finished();
-        if let Some(why) = finished.iter().find_map(|it| it.interference(interference::Kind::Sanitizer)) {
-            return Err(HuntError::NotRecordable(why));
-        }
-        if matches!(progress, Progress::Failed(_))
-            && let Some(why) = finished.iter().find_map(Finished::own_trouble)
-        {
-            return Err(HuntError::OwnTrouble { run: self.run, why });
-        }
-        let status = match *progress {
-            Progress::Passed => 0,
-            Progress::Failed(Failure::Ended(outcome @ Outcome::Exited(_))) => outcome.exit_status(),
-            _ => return Ok(()),
-        };
-        if !options.allows_no_tests {
-            let by_processes = self.manifest.as_ref().and_then(|manifest| NoTest::in_manifest(manifest, status));
-            if let Some(no_test) = NoTest::in_output(&self.files, options.command, status, signs)?.or(by_processes) {
-                return Err(HuntError::NoTest(no_test));
-            }
-        }
-        if matches!(progress, Progress::Passed) && finished.iter().any(Finished::is_partial) {
-            let mut said = self.own_lines()?;
-            let line = said.iter().position(|line| line.starts_with("recording ")).map(|at| said.remove(at));
-            let why = line.or(said.pop()).unwrap_or_else(|| "`relive record --chaos` shows why".to_owned());
-            return Err(HuntError::Partial { run: self.run, why });
-        }
-        Ok(())
     }
 
     /// Starts an analysis, which is ended after `time`.
@@ -389,13 +352,14 @@ impl Job {
         match self.worker.take() {
             // Dropping the launcher waits for it.
             Some(Worker::Launcher(launcher)) => kill_descendants(launcher.pid(), Signal::TERM),
-            Some(Worker::Other(check)) if self.stage == Stage::Check => {
-                kill_descendants(check.pid(), Signal::STOP);
-                check.kill();
-            }
-            Some(Worker::Other(analysis)) => {
+            Some(Worker::Other(analysis)) if self.is_in_analysis() => {
                 kill_descendants(analysis.pid(), Signal::TERM);
                 analysis.kill_after(GRACE);
+            }
+            Some(Worker::Other(child)) => {
+                kill_descendants(child.pid(), Signal::STOP);
+                child.kill();
+                kill_group(child.pid());
             }
             None => {}
         }
@@ -405,40 +369,6 @@ impl Job {
 
 fn failed_number(trace: &Path) -> Option<u32> {
     Some(failed_process(&Recording::open(trace).ok()?, trace)?.number)
-}
-
-/// Kills the process `pid` with all that it has started, and gives it the time to release its locks and ports.
-pub fn end_process(pid: u32) {
-    kill_descendants(pid, Signal::KILL);
-    let start = Instant::now();
-    while procfs::alive(pid) && start.elapsed() < GRACE {
-        std::thread::yield_now();
-    }
-}
-
-/// Sends `signal` to the process `pid`, and kills all that it has started.
-pub(super) fn kill_descendants(pid: u32, signal: Signal) {
-    const SCANS_MAX: usize = 8;
-    // The children of a process that has ended could not be found, so none may end or fork before all are known.
-    procfs::signal(pid, Signal::STOP);
-    let mut stopped = BTreeSet::new();
-    for _ in 0..SCANS_MAX {
-        let before = stopped.len();
-        for (other, _) in procfs::descendants(pid, &[]) {
-            procfs::signal(other, Signal::STOP);
-            stopped.insert(other);
-        }
-        if stopped.len() == before {
-            break;
-        }
-    }
-    procfs::signal(pid, signal);
-    for other in stopped {
-        procfs::signal(other, Signal::KILL);
-    }
-    if signal != Signal::STOP {
-        procfs::signal(pid, Signal::CONT);
-    }
 }
 
 impl Drop for Job {

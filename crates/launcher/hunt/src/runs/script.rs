@@ -1,6 +1,9 @@
 //! The hunt's side of a [script file](relive_trace::script), and of a [file of stalls](relive_trace::stalls).
 
+use super::footprint::{Footprint, private_folders};
 use super::shared_file::SharedFile;
+use crate::HuntOptions;
+use relive_trace::footprint::TEXT_BYTES;
 use relive_trace::script::{INPUTS_MAX, NOT_GIVEN, PROCESSES_MAX, ScriptFile, THREAD_RUNS_MAX, ThreadRun, source};
 use relive_trace::stalls::{CHANGES_MAX, Change, StallFile, VISITS_MAX, Visit};
 use rustix::process::{Resource, getrlimit};
@@ -12,14 +15,14 @@ use std::mem::offset_of;
 pub(crate) struct Script(pub(crate) SharedFile);
 
 /// A time or a random word that a process has read.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reading {
     pub(crate) source: usize,
     pub(crate) value: u64,
 }
 
 /// The times and random words that one process gets in a trial.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Given {
     process_key: u64,
     seed: u64,
@@ -83,15 +86,28 @@ impl Script {
     }
 }
 
-/// Creates the file of a run with these `changes`. `None` if `ulimit -f` forbids it; a hunt has no stalls then.
-pub(super) fn stall_file(changes: &[Change]) -> io::Result<Option<SharedFile>> {
-    assert!(changes.len() <= CHANGES_MAX, "a plan fits into the file");
+/// Creates the file of a run that makes visits and has these `changes`, or only logs its footprint. `None` if `ulimit -f`
+/// forbids it; a hunt has no stalls then.
+pub(super) fn stall_file(changes: Option<&Vec<Change>>) -> io::Result<Option<SharedFile>> {
     if getrlimit(Resource::Fsize).current.is_some_and(|limit| limit < size_of::<StallFile>() as u64) {
         return Ok(None);
     }
     let file = SharedFile::new("relive-stalls", size_of::<StallFile>())?;
-    file.write(offset_of!(StallFile, changes), changes.iter().flat_map(Change::encode))?;
+    if let Some(changes) = changes {
+        assert!(changes.len() <= CHANGES_MAX, "a plan fits into the file");
+        file.write(offset_of!(StallFile, has_visits), [1])?;
+        file.write(offset_of!(StallFile, changes), changes.iter().flat_map(Change::encode))?;
+    }
     Ok(Some(file))
+}
+
+/// The footprint that a run has logged in such a file.
+pub(super) fn footprint_in(file: &SharedFile, options: &HuntOptions<'_>) -> io::Result<Footprint> {
+    let length = file.count(offset_of!(StallFile, footprint.length))?;
+    let words = file.read::<1>(offset_of!(StallFile, footprint.text), length.min(TEXT_BYTES).div_ceil(8))?;
+    let text: Vec<u8> = words.into_iter().flat_map(|[word]| word.to_le_bytes()).collect();
+    let private = options.is_isolated.then(private_folders);
+    Ok(Footprint::parse(&text, length <= TEXT_BYTES, private.as_deref()))
 }
 
 /// The visits that a run has logged in such a file.

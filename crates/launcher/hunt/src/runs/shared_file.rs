@@ -1,10 +1,9 @@
 //! A file of words that a hunt shares with the processes of one run.
 
-use relive_processes::procfs;
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 
 /// It is in memory, because a store to a hole on a full disk would kill the program.
@@ -18,9 +17,8 @@ impl SharedFile {
         Ok(Self(file))
     }
 
-    /// The path under which the runtime opens the file.
-    pub(crate) fn path(&self) -> String {
-        procfs::descriptor_path(std::process::id(), self.0.as_raw_fd())
+    pub(super) fn descriptor(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
     }
 
     pub(crate) fn write(&self, offset: usize, words: impl IntoIterator<Item = u64>) -> io::Result<()> {

@@ -3,10 +3,14 @@
 //! A program can notice relive's cost by any reading of a clock, so only trials can tell whether that has made it fail.
 
 use super::Hunt;
+use crate::experiments::identity::Identity;
 use crate::experiments::minimise::least;
+use crate::experiments::sequential::sides;
 use crate::experiments::{Experiment, Stop, Trials, Verdict};
-use crate::runs::native::{self, NativeRun};
-use crate::{Catch, Doubt, Failure, Found, HuntError};
+use crate::runs::job::{Job, Progress};
+use crate::runs::launchers::Launchers;
+use crate::runs::wait_for;
+use crate::{Catch, Doubt, Failure, Found, HuntError, HuntOptions};
 use relive_processes::launch::supervise::Outcome;
 use relive_session::record::Steering;
 use relive_sys::linux::constants::{SIGBUS, SIGSEGV};
@@ -18,7 +22,7 @@ use relive_trace::recording::Recording;
 use relive_trace::stalls::Action;
 use std::io;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// One native run follows so many passing ones, and four times as many once there have been enough.
 const RUNS_PER_NATIVE_RUN: u64 = 4;
@@ -37,6 +41,14 @@ const RUNS_PER_TOO_SLOW_RUN: u64 = 8;
 /// call such as `io_uring_setup`, and pass without it.
 const FURTHER_SEEDS: u64 = 4;
 const CALLS_OF_TIME: [usize; 7] = [CLOCK_GETTIME, GETTIMEOFDAY, TIME, ALARM, SETITIMER, TIMER_SETTIME, TIMERFD_SETTIME];
+
+/// How a native run has ended, and what it has cost.
+#[derive(Clone, Debug)]
+pub(super) struct NativeRun {
+    identity: Identity,
+    cpu_time: Duration,
+    elapsed: Duration,
+}
 
 /// What has caused a failure.
 enum Blame {
@@ -57,6 +69,10 @@ impl Found {
         entries.any(|entry| matches!(entry.record, Record::Call { number, .. } if is_of_time(number.into())))
     }
 
+    pub(super) fn skips_seconds(&self) -> bool {
+        self.experiment.changes.iter().any(|change| change.action == Action::SkipSecond)
+    }
+
     fn may_be_own_cost(&self) -> bool {
         match self.failure {
             Failure::Deadlock | Failure::Race => false,
@@ -68,9 +84,14 @@ impl Found {
 }
 
 impl Hunt<'_> {
-    fn trials<'a>(&'a self, found: &'a Found) -> Trials<'a> {
+    /// These go one at a time, since they are about time or about company.
+    pub(super) fn trials_until<'a>(&'a self, found: &'a Found, deadline: Option<Instant>) -> Trials<'a> {
         let catch = Catch { options: self.options, summary: &self.summary, found, on_trial: &|| {} };
-        catch.trials(self.budget.deadline(), &self.blocked)
+        catch.trials(deadline, &self.blocked).one_at_a_time()
+    }
+
+    fn trials<'a>(&'a self, found: &'a Found) -> Trials<'a> {
+        self.trials_until(found, self.budget.deadline())
     }
 
     /// Makes native runs until there are `count`, or one has failed as `found` has. Returns whether one has.
@@ -84,10 +105,32 @@ impl Hunt<'_> {
         Ok(true)
     }
 
+    /// Makes a native run while no other is going.
+    fn native_job(&self, options: &HuntOptions<'_>, time_left: Duration) -> Result<(Job, Progress), Stop> {
+        let mut launchers = Launchers::default();
+        let mut job = Job::native(options, &mut launchers, &self.blocked)?;
+        while job.elapsed() < time_left {
+            wait_for([&job].into_iter(), (&launchers, options), &self.blocked)?;
+            match job.advance(options, &mut launchers, &self.blocked)? {
+                Progress::Busy => {}
+                progress => return Ok((job, progress)),
+            }
+        }
+        Err(Stop::OutOfTime)
+    }
+
     fn run_natively(&mut self, time_left: Duration) -> Result<(), Stop> {
-        let mut run = native::run_program(self.options, time_left, &self.blocked)?;
+        let (job, progress) = self.native_job(self.options, time_left)?;
+        Ok(self.after_native_run(&job, &progress)?)
+    }
+
+    pub(super) fn after_native_run(&mut self, job: &Job, progress: &Progress) -> io::Result<()> {
+        let failure = if let Progress::Failed(failure) = progress { Some(*failure) } else { None };
+        let cpu_time = Duration::from_micros(job.chaos.cpu_us.unwrap_or(0).max(1));
+        let mut run = NativeRun { identity: job.identity(failure)?, cpu_time, elapsed: job.elapsed() };
+        job.files.remove();
         self.summary.native_runs += 1;
-        if run.identity.failure.is_some() {
+        if failure.is_some() {
             self.summary.native_failures.push(run.identity.describe(&self.summary.usual));
             // relive's cost may keep the recorded runs from that failure.
             let slowdown = self.summary.most_cpu_time.div_duration_f64(run.cpu_time);
@@ -99,14 +142,23 @@ impl Hunt<'_> {
         Ok(())
     }
 
-    /// Makes a native run if one is due.
-    pub(super) fn control(&mut self) -> Result<(), Stop> {
+    /// Called after each run that has passed.
+    pub(super) fn plan_native_run(&mut self) {
         let period = RUNS_PER_NATIVE_RUN * if self.native_runs.len() < ENOUGH_NATIVE_RUNS { 1 } else { 4 };
-        let is_due = self.summary.passed.is_multiple_of(period) && !self.budget.time_left().is_zero();
-        match is_due.then(|| self.run_natively(self.budget.time_left())) {
-            None | Some(Err(Stop::OutOfTime)) => Ok(()),
-            Some(ended) => ended,
+        self.is_native_run_due |= self.summary.passed.is_multiple_of(period);
+    }
+
+    /// Fails if `--isolate` is what makes the program fail.
+    fn check_isolation(&mut self, found: &Found) -> Result<(), Stop> {
+        let outside = &HuntOptions { is_isolated: false, ..self.options.clone() };
+        for _ in 0..FURTHER_SEEDS {
+            if !matches!(self.native_job(self.options, Duration::MAX)?.1, Progress::Failed(_))
+                || !matches!(self.native_job(outside, Duration::MAX)?.1, Progress::Passed)
+            {
+                return Ok(());
+            }
         }
+        Err(HuntError::FailsIsolated(found.identity.describe(&self.summary.usual)).into())
     }
 
     /// Fails if the program does not pass natively, although all runs have passed without their leak check.
@@ -120,8 +172,8 @@ impl Hunt<'_> {
 
     /// Returns the failed run, unless relive has caused the failure. `refusal` names a call that relive has refused it.
     pub(super) fn unless_own_doing(&mut self, found: Found, refusal: Option<String>) -> Result<Option<Found>, Stop> {
-        if found.experiment.changes.iter().any(|change| change.action == Action::SkipSecond) {
-            return self.follow_skipped_seconds(&found).map(|()| None);
+        if self.options.is_isolated && self.summary.passed == 0 {
+            self.check_isolation(&found)?;
         }
         // No error may lose the failure. Trials would lack the holds of a recipe, which the report names.
         let is_suspect = self.summary.holds.is_empty() && found.may_be_own_cost();
@@ -144,10 +196,11 @@ impl Hunt<'_> {
     }
 
     /// No machine skips seconds, so that failure is no finding. It shows the reading before which to try a stall.
-    fn follow_skipped_seconds(&mut self, found: &Found) -> Result<(), Stop> {
+    pub(super) fn follow_skipped_seconds(&mut self, found: &Found) -> Result<(), Stop> {
         let skips = &found.experiment.changes;
         let last_needed = self.trials(found).within(0.5, u64::from(usize::BITS), |trials| {
-            least(skips.len() - 1, |last| trials.has(&found.plain().with_changes(&skips[..=last]), Verdict::Fails))
+            let prefix = |last| found.plain().with_changes(&skips[..=last]);
+            least(trials, skips.len() - 1, prefix, |trials, _, prefix| trials.has(prefix, Verdict::Fails))
         })?;
         last_needed.inspect(|&index| self.planner.end_second_at(skips[index], self.options.max_stall));
         Ok(())
@@ -206,12 +259,14 @@ impl Hunt<'_> {
                 return Ok(Blame::OwnCost(divisor));
             }
             let mut has_failed = false;
-            let evidence = trials.compare_by(None, |trials, is_as_it_was, round| {
+            let mut made = 0;
+            let evidence = trials.compare_by(None, sides(&found.experiment, &slower), |trials, experiment| {
                 self.remove_newer_caches(found)?;
-                let trial = trials.run(if is_as_it_was { &found.experiment } else { &slower })?;
+                let trial = trials.run(experiment)?;
+                made += 1;
                 // A limit that the cost exceeds does not need much luck, and the user is waiting.
                 has_failed |= trial.verdict == Verdict::Fails;
-                if round > 0 && !has_failed { Err(Stop::OutOfTime) } else { Ok(Rc::new(trial)) }
+                if made > 1 && !has_failed { Err(Stop::OutOfTime) } else { Ok(Rc::new(trial)) }
             })?;
             match evidence {
                 Some(evidence) if !evidence.is_confirmed => return Ok(Blame::Unknown(None)),

@@ -279,8 +279,11 @@ pub(super) fn handles_termination() -> bool {
 
 /// Maps the file at the start of a recorded program. If that fails, the process has no stalls.
 pub(super) fn open() {
-    if let Some(file) = script::map(&policy::chaos().stalls_path) {
-        FILE.store(file, Relaxed);
+    if let Some(pointer) = script::map::<StallFile, _>(&policy::chaos().stalls_path) {
+        // SAFETY: the mapping has that size, and is never removed.
+        let file = unsafe { &*pointer };
+        super::footprint::start(&file.footprint);
+        FILE.store(if file.has_visits.load(Relaxed) == 0 { null_mut() } else { pointer }, Relaxed);
     } else {
         // The runs of a hunt share their translations only if all later mappings have the same addresses.
         syscall::mmap(size_of::<StallFile>(), syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);

@@ -155,7 +155,7 @@ fn a_stalled_process_gets_its_signals_and_each_run_replays() {
     for name in ["handled", "polled", "killed", "exits"] {
         // A native run has no trace.
         let check = "test -f found/.hunt*/native.stdout || $RELIVE replay found/.hunt*/*.trace";
-        let (status, result) = hunt(&sandbox, &format!("-n 30 --check '{check}' ./program {name}"));
+        let (status, result) = hunt(&sandbox, &format!("-n 30 -j 1 --check '{check}' ./program {name}"));
         assert!(status == Some(0) && result["longest_stall"].as_f64() > Some(0.0), "{name}: {result}");
     }
 }

@@ -80,6 +80,9 @@ unsafe fn record_call(
                 proc_exe::fix_up(number, arguments, result)
             });
         jit::hide_tsc_trap(number, arguments, result);
+        if scheduler::footprint::wants(number) {
+            scheduler::footprint::after_call(number, arguments, result);
+        }
         let change = Change::of(number, arguments, result);
         let check = output::check(number, arguments, result);
         let progress = (result == 0 && row.is_timed_wait(arguments)).then(|| timed_waits::record_end(thread));

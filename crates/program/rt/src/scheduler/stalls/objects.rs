@@ -1,6 +1,6 @@
 //! Finds what a system call acts on, so that a hunt can pair it with the calls of other processes.
 
-use crate::state::checked_memory;
+use crate::scheduler::footprint::text_at;
 use relive_sys::linux::constants::open::S_IFMT;
 use relive_sys::linux::constants::{O_ACCMODE, O_TRUNC, PAGE};
 use relive_sys::linux::syscall::{self, number::CLOSE};
@@ -68,13 +68,7 @@ fn on_descriptor(kind: Kind, number: usize, fd: u32) -> Option<Effect> {
 
 /// The path is the first argument, or follows the descriptor of a folder. Its last part names the object.
 fn on_name(kind: Kind, arguments: &[usize; 6]) -> Option<Effect> {
-    let mut bytes = [0; PATH_BYTES];
     let is_descriptor = arguments[0] < PAGE || arguments[0] as u32 == AT_FDCWD;
-    let address = arguments[usize::from(is_descriptor)];
-    let in_page = (PAGE - address % PAGE).min(PATH_BYTES);
-    if !checked_memory::read(address, &mut bytes) && !checked_memory::read(address, &mut bytes[..in_page]) {
-        return None;
-    }
-    let path = bytes.split(|&byte| byte == 0).next()?;
-    (!path.is_empty()).then(|| Effect { kind, object: program_key(path), file_type: NAME })
+    let object = program_key(text_at(arguments[usize::from(is_descriptor)], &mut [0; _])?);
+    Some(Effect { kind, object, file_type: NAME })
 }
