@@ -4,6 +4,7 @@
 pub(super) mod flaky;
 mod guests;
 mod load;
+mod looping;
 mod report;
 mod runner;
 mod suites;
@@ -65,7 +66,7 @@ pub(super) fn measure(paths: &Paths, options: &Options, machine: &Machine) -> Re
     }
     if wanted("why") {
         text += &why::answers(paths, &hunters[0])?;
-        text += &why::shrinking(paths, &hunters[0], options)?;
+        text += &why::shrinking(paths, &hunters, options)?;
     }
     if wanted("guests") {
         text += &guests::plain(paths, &hunters, options)?;

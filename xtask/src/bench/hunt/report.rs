@@ -27,8 +27,8 @@ fn sides(rows: &[Row]) -> impl Iterator<Item = (&Row, &Side)> {
 
 fn rates(rows: &[Row]) -> String {
     let mut text = head(
-        "suite | language | binary | native runs per CPU second | hunted runs per CPU second | ratio | hunted runs \
-         | end after `--time` | dropped | false alarms | native failures",
+        "suite | language | binary | native runs per CPU second | hunted runs per CPU second | ratio | jobs \
+         | runs a minute | end after `--time` | dropped | false alarms | native failures",
     );
     let mut ratios = Ratios::new();
     for (Row { suite, native, native_failures, .. }, Side { name, runner, .. }) in sides(rows) {
@@ -36,13 +36,14 @@ fn rates(rows: &[Row]) -> String {
         ratios.entry((*name).to_owned()).or_default().push((ratio, &suite.name));
         let _ = writeln!(
             text,
-            "| {} {} | {} | {name} | {:.2} | {:.3} | {ratio:.1} | {} | {:.1} s | {} | {} | {native_failures} |",
+            "| {} {} | {} | {name} | {:.2} | {:.3} | {ratio:.1} | {} | {:.0} | {:.1} s | {} | {} | {native_failures} |",
             suite.name,
             suite.version,
             suite.language,
             native.rate(),
             runner.cost.rate(),
-            runner.cost.runs,
+            runner.jobs,
+            runner.cost.runs as f64 * 60.0 / runner.seconds,
             runner.late,
             runner.dropped.map_or("–".to_owned(), |dropped| dropped.to_string()),
             runner.alarms.values().sum::<usize>(),

@@ -38,6 +38,8 @@ pub(super) struct Hunt {
     pub(super) times: Sample,
     /// The lines of its report.
     pub(super) said: Vec<String>,
+    /// The output of its failed run.
+    pub(super) printed: String,
 }
 
 /// A binary of relive.
@@ -75,6 +77,7 @@ impl<'a> Hunter<'a> {
         let decided = result.is_object() && matches!(output.status.code(), Some(0 | 66));
         let stderr = String::from_utf8_lossy(&output.stderr);
         let said = stderr.lines().filter_map(|line| Some(line.strip_prefix("relive: ")?.to_owned())).collect();
-        Ok(Hunt { result, error: (!decided).then(|| ending(&output)), times, said })
+        let printed = stderr.split_inclusive('\n').filter(|line| !line.starts_with("relive: ")).collect();
+        Ok(Hunt { result, error: (!decided).then(|| ending(&output)), times, said, printed })
     }
 }

@@ -38,6 +38,9 @@ impl Cost {
 #[derive(Default)]
 pub(super) struct Hunts {
     pub(super) cost: Cost,
+    /// The wall time of all hunts, and the most runs that one has made at a time.
+    pub(super) seconds: f64,
+    pub(super) jobs: u64,
     /// Seconds from `--time` to the end.
     pub(super) late: f64,
     /// Older binaries report neither this nor the strategies.
@@ -51,6 +54,8 @@ impl Hunts {
     fn add(&mut self, hunt: &Hunt, time: Duration) {
         let failure = hunt.result["failure"]["description"].as_str();
         self.cost.add(hunt.result["passed"].as_u64().unwrap_or(0) + u64::from(failure.is_some()), hunt.times.cpu);
+        self.seconds += hunt.result["seconds"].as_f64().unwrap_or(hunt.times.wall);
+        self.jobs = self.jobs.max(hunt.result["jobs"].as_u64().unwrap_or(1));
         self.late = self.late.max(hunt.times.wall - time.as_secs_f64());
         if let Some(dropped) = hunt.result["dropped"].as_u64() {
             *self.dropped.get_or_insert(0) += dropped;
