@@ -188,7 +188,21 @@ impl Symbols {
     /// Creates a symbolizer for one process. `roots` are searched for separate debug information. `relocated` has the
     /// recorded and the current path of each file that has moved.
     pub fn new(modules: &[RawModule], roots: &[PathBuf], relocated: &[(PathBuf, PathBuf)]) -> Self {
-        Self::with_cache(modules, roots, relocated, &DebugCache::default())
+        thread_local! {
+            /// One report may look at ten replays, and to unpack the debug information of libc takes longer than each.
+            static OF_SYSTEM: DebugCache = DebugCache::default();
+        }
+        let mut symbols = Self::with_cache(modules, roots, relocated, &DebugCache::default());
+        if roots == [Path::new(DEBUG_ROOT)] {
+            let shared = OF_SYSTEM.with(|cache| Self::with_cache(modules, roots, relocated, cache));
+            for (own, shared) in symbols.modules.iter_mut().zip(shared.modules) {
+                // Without a build id, a path may name another file by now.
+                if !own.raw.build_id.is_empty() {
+                    *own = shared;
+                }
+            }
+        }
+        symbols
     }
 
     /// Like [`Symbols::new`], but shares the parsed files through `cache`.

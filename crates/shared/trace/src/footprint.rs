@@ -17,7 +17,7 @@ pub const TEXT_BYTES: usize = 5 << 16;
 pub enum Use {
     /// It has created, written, locked or removed that, or has bound a socket to it.
     Changes = b'c',
-    /// It has tried that in vain.
+    /// It has tried that, and the call has failed.
     Tries = b't',
     /// It has listed or watched that folder.
     Lists = b'l',

@@ -4,7 +4,10 @@ use crate::code::is_system_library;
 use crate::names::{Frame, elf};
 use crate::stacks::RawModule;
 use object::{Object, ObjectSymbol};
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 
 /// What each machine exports to its hosts and extensions, and its language.
 const EXPORTS: [(&str, &str); 7] = [
@@ -23,6 +26,13 @@ pub struct VirtualMachine {
     modules: Vec<String>,
 }
 
+fn exported_language(module: &Path) -> Option<&'static str> {
+    elf::with_elf(module, |file| {
+        let mut names = file.dynamic_symbols().filter(ObjectSymbol::is_definition).filter_map(|it| it.name().ok());
+        names.find_map(|name| EXPORTS.iter().find(|(export, _)| *export == name)).map(|&(_, language)| language)
+    })?
+}
+
 fn is_machine(module: &Path) -> bool {
     VirtualMachine::language_of(module).is_some()
 }
@@ -34,10 +44,15 @@ fn has_source(frame: &Frame) -> bool {
 impl VirtualMachine {
     /// The language that the file `module` runs, if it is a virtual machine.
     pub fn language_of(module: &Path) -> Option<&'static str> {
-        elf::with_elf(module, |file| {
-            let mut names = file.dynamic_symbols().filter(ObjectSymbol::is_definition).filter_map(|it| it.name().ok());
-            names.find_map(|name| EXPORTS.iter().find(|(export, _)| *export == name)).map(|&(_, language)| language)
-        })?
+        /// By the device, the inode and the time of the last change. Each name in a file takes a system call to read.
+        static KNOWN: Mutex<BTreeMap<[i64; 4], Option<&str>>> = Mutex::new(BTreeMap::new());
+        let it = module.metadata().ok()?;
+        let version = [it.dev().cast_signed(), it.ino().cast_signed(), it.ctime(), it.ctime_nsec()];
+        *KNOWN
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(version)
+            .or_insert_with(|| exported_language(module))
     }
 
     /// Whether `frame` is in a virtual machine whose source is not at hand.

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 const SEARCH_RUNS: RangeInclusive<u32> = 24..=350;
 const SEARCH_TIME: Duration = Duration::from_secs(20);
 const MEASURED_RUNS: RangeInclusive<u32> = 4..=20;
-const MEASURING_TIME: Duration = Duration::from_secs(1);
+const MEASURING_TIME: Duration = Duration::from_millis(250);
 /// A recipe that has not worked by then gets up to this many runs, for [`SEARCH_TIME`].
 const MEASURED_RUNS_OF_RARE: u32 = 100;
 const PLAIN_RUNS_MAX: u32 = 4;
@@ -183,10 +183,13 @@ impl Calibration<'_> {
         let mut aimer = Again { recipe: &recipe, runtime: self.runtime }.aimer(plain, options);
         let (start, mut planned) = (Instant::now(), VecDeque::new());
         let rate = &mut recipe.old_build;
-        while has_runs_left(rate.runs, MEASURED_RUNS, start + MEASURING_TIME)
+        while !planned.is_empty()
+            || has_runs_left(rate.runs, MEASURED_RUNS, start + MEASURING_TIME)
             || rate.failed == 0 && has_runs_left(rate.runs, 0..=MEASURED_RUNS_OF_RARE, start + SEARCH_TIME)
         {
-            let count = self.trials.width().min(MEASURED_RUNS.start().saturating_sub(rate.runs).max(2) as usize);
+            // The first run shows where threads arrive at the holds. No trial is left over at the end.
+            let is_first_hold = rate.runs == 0 && matches!(recipe.aim, Aim::Holds(_));
+            let count = if is_first_hold || !planned.is_empty() { 1 } else { self.trials.width() };
             let more: Vec<Experiment> =
                 (planned.len()..count).filter_map(|_| Some(self.completed(aimer.next()?))).collect();
             planned.extend(more);
@@ -309,7 +312,9 @@ impl Calibration<'_> {
         minimise(schedule.holds.len(), |group| {
             let mut fewer = schedule.clone();
             fewer.holds.drain(group);
-            if self.fails(holder.plan(&fewer), holder)? && self.fails(holder.plan(&fewer), holder)? {
+            let plan = self.completed(holder.plan(&fewer));
+            self.trials.expect([plan.clone()]);
+            if self.fails(plan.clone(), holder)? && self.fails(plan, holder)? {
                 schedule = fewer;
             }
             Ok(schedule.holds.len())

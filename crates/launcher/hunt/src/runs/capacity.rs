@@ -134,9 +134,9 @@ impl Capacity {
 
     /// The share of a core that a run with so much stall time uses.
     fn share(&self, stall_time: Duration) -> f64 {
-        let cpu_time = (self.cpu_time / self.runs.max(1)).max(Duration::from_millis(1));
+        let cpu_time = self.cpu_time / self.runs.max(1);
         let waiting = self.idle_time.unwrap_or_default() + stall_time;
-        cpu_time.div_duration_f64(cpu_time + waiting.mul_f64(self.used_waiting))
+        cpu_time.div_duration_f64(cpu_time + waiting.mul_f64(self.used_waiting)).min(1.0)
     }
 
     /// Whether another run can start beside `jobs`.

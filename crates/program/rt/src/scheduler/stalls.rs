@@ -227,8 +227,11 @@ impl Stall {
         arrival.visit.end_ns = arrival.visit.start_ns.saturating_add(length_ns);
         arrival.write();
         let real_ns = slow_clocks::real_length(length_ns);
-        policy::chaos().stalled_until_ns.fetch_max(clock::monotonic_ns().saturating_add(real_ns), Relaxed);
         let only_yields = length_ns == 0 && visit.kind == Kind::Listed;
+        // A thread that only yields stays runnable, so it can't be taken for a part of a deadlock.
+        if !only_yields {
+            policy::chaos().stalled_until_ns.fetch_max(clock::monotonic_ns().saturating_add(real_ns), Relaxed);
+        }
         Some(Self { end: Deadline::after(real_ns), only_yields, is_scheduled: thread.serial.is_on() })
     }
 
