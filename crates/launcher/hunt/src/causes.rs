@@ -37,11 +37,12 @@ const CAREFUL_REPEATS: u32 = 3;
 type Step = fn(&mut Trials<'_>, Limits) -> Result<Explanation, Stop>;
 
 /// The steps, each with its share of the time that is left. Those come first that the fewest trials refute.
-const STEPS: [(Step, f64); 6] = [
+const STEPS: [(Step, f64); 7] = [
     (inputs::of_failed_process, 1.0),
     (second::explain, 0.5),
     (changes::explain, 1.0),
     (inputs::of_other_processes, 0.5),
+    (inputs::of_wall_clock, 0.5),
     (schedule::explain, 1.0),
     (new_stalls::explain, 1.0),
 ];
@@ -52,6 +53,8 @@ struct Limits {
     max_stall: Duration,
     /// Whether one of its runs has passed.
     can_pass: bool,
+    /// Whether the times of the failed run make it fail under every schedule.
+    times_decide: bool,
 }
 
 /// What decides a failure.
@@ -65,6 +68,12 @@ pub enum Cause {
     EndOfSecond(Made),
     /// A reading of a clock, or random bytes.
     Input(Box<ByInput>),
+}
+
+impl Cause {
+    fn is_durations(&self) -> bool {
+        matches!(self, Self::Input(input) if input.source == Source::Durations)
+    }
 }
 
 /// A failing and a passing run that were planned alike but for the cause. Dropping it removes their files.
@@ -120,7 +129,7 @@ impl Explanation {
         match &pair.cause {
             Cause::Schedule(it) if !it.needs_buffering && it.preemptions > CLEAR_PREEMPTIONS => Clarity::Vague,
             Cause::Schedule(it) if it.preemptions == 0 && was_stalled => Clarity::Vague,
-            Cause::Input(it) if it.source == Source::Durations => Clarity::Vague,
+            cause if cause.is_durations() => Clarity::Vague,
             Cause::Changes(it) if it.may_be_preemption && trials.found.elapsed < SLOW_RUN => Clarity::Sufficient,
             _ if !pair.is_confirmed => Clarity::Sufficient,
             _ => Clarity::Clear,
@@ -146,11 +155,11 @@ enum Clarity {
 pub fn explain(catch: Catch<'_>, deadline: Option<Instant>) -> Result<(Explanation, Option<String>), HuntError> {
     let blocked = BlockedSignals::new()?;
     let mut trials = catch.trials(deadline, &blocked);
-    let limits = Limits { max_stall: catch.options.max_stall, can_pass: catch.summary.passed > 0 };
+    let limits = Limits { max_stall: catch.options.max_stall, can_pass: catch.summary.passed > 0, times_decide: false };
     Ok((search(&mut trials, limits)?, trials.other_failure))
 }
 
-fn search(trials: &mut Trials<'_>, limits: Limits) -> Result<Explanation, HuntError> {
+fn search(trials: &mut Trials<'_>, mut limits: Limits) -> Result<Explanation, HuntError> {
     let mut best = Explanation::NONE;
     for (index, (step, share)) in STEPS.into_iter().enumerate() {
         let clarity = best.clarity(trials);
@@ -166,6 +175,7 @@ fn search(trials: &mut Trials<'_>, limits: Limits) -> Result<Explanation, HuntEr
             Err(Stop::Error(_)) if clarity > Clarity::NoCause => break,
             Err(Stop::Error(error)) => return Err(error),
         };
+        limits.times_decide |= matches!(&next, Explanation::Pair(it) if it.cause.is_durations());
         if next.clarity(trials) > clarity {
             best = next;
         }

@@ -14,8 +14,8 @@ pub enum HuntError {
     Isolation(#[from] relive_processes::isolation::IsolationError),
     /// Under `--isolate`, the program fails in this way with and without relive. Otherwise it passes.
     #[error(
-        "hunt: the program passes without --isolate, but with it {0}; an isolated run reaches no outside server, and can't \
-         rename a folder that existed before"
+        "hunt: the program passes without --isolate, but with it {0}; an isolated run can't reach an outside server, \
+         rename a folder that existed before, or change a file of another user or group"
     )]
     FailsIsolated(String),
     /// The command is a test runner that has run no test.

@@ -51,6 +51,8 @@ pub struct Isolation(Arc<Vec<File>>);
 /// The arguments for one overlay. Its upper folders are relative to the working folder.
 struct Overlay {
     target: CString,
+    /// Where it is mounted first.
+    view: CString,
     upper: CString,
     work: CString,
     options: CString,
@@ -69,6 +71,7 @@ impl Overlay {
         }
         Ok(Self {
             target: c_path(folder)?,
+            view: c_path(format!("view-{index}"))?,
             upper: c_path(format!("upper-{index}"))?,
             work: c_path(format!("work-{index}"))?,
             options: CString::new(options)?,
@@ -77,10 +80,9 @@ impl Overlay {
     }
 
     fn mount(&self) -> Result<(), Errno> {
-        mkdir(&self.work, Mode::RWXU)?;
-        mkdir(&self.upper, Mode::RWXU)?;
+        [&self.view, &self.work, &self.upper].into_iter().try_for_each(|folder| mkdir(folder, Mode::RWXU))?;
         chmod(&self.upper, self.mode)?;
-        mount(c"overlay", &self.target, c"overlay", MountFlags::empty(), &*self.options)
+        mount(c"overlay", &self.view, c"overlay", MountFlags::empty(), &*self.options)
     }
 }
 
@@ -100,8 +102,8 @@ fn unshare(maps: &[(&CStr, String)]) -> Result<(), Errno> {
 }
 
 impl Isolation {
-    /// In the new namespaces, changes to `folders` go to memory, except those in the folder `kept`. No folder may be inside
-    /// another one.
+    /// In the new namespaces, changes to `folders` go to memory, except those in the folder `kept`. A folder comes after
+    /// those that it is inside. It needs an overlay of its own, because an overlay can't copy a parent of another owner.
     ///
     /// # Errors
     /// [`IsolationError`] if the system forbids that.
@@ -124,6 +126,7 @@ impl Isolation {
             // An overlay may hide this folder and its parent from absolute paths.
             chdir(&layers)?;
             (FIRST_OVERLAY..).zip(&overlays).try_for_each(|(step, overlay)| overlay.mount().map_err(at(step)))?;
+            overlays.iter().try_for_each(|overlay| mount_bind(&overlay.view, &overlay.target)).map_err(at(MOUNTS))?;
             mount_bind(c"..", &kept).map_err(at(MOUNTS))
         };
         // The shell only waits until its namespaces have been opened.

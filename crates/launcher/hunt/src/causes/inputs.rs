@@ -121,6 +121,30 @@ pub(super) fn of_other_processes(trials: &mut Trials<'_>, _: Limits) -> Result<E
     Ok(Explanation::NONE)
 }
 
+/// Tests whether the times between the failed run's readings of the wall clock decide. Its schedule can't be blamed then:
+/// with those times given, a schedule would only choose who gets which.
+pub(super) fn of_wall_clock(trials: &mut Trials<'_>, _: Limits) -> Result<Explanation, Stop> {
+    let real = trials.found.with_inputs(Source::Random.ids());
+    let given = trials.found.with_inputs(&[Source::Random.ids(), Source::WallClock.ids()].concat());
+    if Source::WallClock.readings(&given).len() < 2 || !trials.has(&given, Verdict::Fails)? {
+        return Ok(Explanation::NONE);
+    }
+    let evidence =
+        trials.has(&real, Verdict::Passes)?.then(|| under_all_schedules(trials, &given, &real)).transpose()?;
+    Ok(evidence.flatten().map_or(Explanation::NONE, |evidence| by_source(Source::Durations, evidence)))
+}
+
+fn under_all_schedules(
+    trials: &mut Trials<'_>,
+    with: &Experiment,
+    without: &Experiment,
+) -> Result<Option<Evidence>, Stop> {
+    let in_turn =
+        |is_with, round| if is_with { with } else { without }.steered(SCHEDULES[round as usize % SCHEDULES.len()]);
+    let evidence = trials.compare_by(None, in_turn, |trials, next| trials.run(next).map(Rc::new))?;
+    Ok(evidence.filter(|it| !it.tally.needs_luck()))
+}
+
 fn explain_by(trials: &mut Trials<'_>, given: &Experiment) -> Result<Explanation, Stop> {
     if !trials.has(given, Verdict::Fails)? || !trials.has(&given.steered(SCHEDULES[2]), Verdict::Fails)? {
         return Ok(Explanation::NONE);
@@ -140,12 +164,8 @@ fn explain_by(trials: &mut Trials<'_>, given: &Experiment) -> Result<Explanation
         passing_shift.flatten().into_iter().flat_map(|shift| sources.iter().map(move |&it| (shift, it)))
     {
         let varied = source.varied(given.clone(), shift, 0);
-        let in_turn =
-            |is_with, round| if is_with { given } else { &varied }.steered(SCHEDULES[round as usize % SCHEDULES.len()]);
         if trials.first(2, &varied, Verdict::Passes)?.is_some()
-            && let Some(evidence) = trials
-                .compare_by(None, in_turn, |it, next| it.run(next).map(Rc::new))?
-                .filter(|it| !it.tally.needs_luck())
+            && let Some(evidence) = under_all_schedules(trials, given, &varied)?
         {
             trials.repeats = evidence.tally.repeats();
             let narrowed = trials.within(1.0, RUNS_MAX, |trials| narrow(trials, given, source, shift))?.flatten();
@@ -237,12 +257,14 @@ pub(super) fn overrule(
     passing: &Trial,
     preemptions: usize,
 ) -> Result<Option<Explanation>, Stop> {
-    let given = match preemptions {
+    let mut given = match preemptions {
         0 => base.with_script(&passing.thread_runs),
         _ if may_be_go(trials) => base.with_script(&[]),
         _ => return Ok(None),
     };
     let mut overruled = by_durations(trials, &given, Verdict::Passes)?;
+    // With given times, other random bytes would also change who gets which time.
+    given.given.iter_mut().for_each(|it| it.sources.retain(|&id| id == source::RANDOM || id == source::TIME_STAMP));
     let varied = |&shift: &u64| all_varied(&given, &[Source::Random, Source::AtRandom, Source::TimeStamp], shift);
     for (index, shift) in SHIFTS.iter().enumerate() {
         if overruled.is_none() {

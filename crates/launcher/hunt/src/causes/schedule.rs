@@ -63,6 +63,9 @@ fn count(trial: &Trial) -> usize {
 }
 
 pub(super) fn explain(trials: &mut Trials<'_>, limits: Limits) -> Result<Explanation, Stop> {
+    if limits.times_decide {
+        return Ok(Explanation::NONE);
+    }
     let found = trials.found;
     let Some(log) = &found.thread_runs else { return Ok(Explanation::TooLong) };
     let given = edits::nearest_process(log, found.process)

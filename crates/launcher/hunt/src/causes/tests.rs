@@ -206,7 +206,7 @@ impl Model {
     }
 
     fn explain(self, found: &Found) -> Explanation {
-        let limits = Limits { max_stall: Duration::from_millis(500), can_pass: true };
+        let limits = Limits { max_stall: Duration::from_millis(500), can_pass: true, times_decide: false };
         search(&mut Trials::new(self, found, Usual::default(), None), limits).unwrap()
     }
 }

@@ -138,7 +138,11 @@ impl Identity {
     pub(crate) fn describe(&self, usual: &Usual) -> String {
         let marks = self.marks(usual);
         let has_mark = |line: &&str| source_lines(line).chain(words(line)).any(|part| marks.contains(&part));
-        let line = self.printed.lines().find(has_mark).filter(|_| !self.is_hang());
+        let mut lines = self.printed.lines().skip_while(|line| !has_mark(line) && !line.contains("\", line "));
+        let first = lines.next().filter(|_| !self.is_hang());
+        // A traceback has its message after its indented frames.
+        let is_frame = first.is_some_and(|line| line.contains("\", line "));
+        let line = lines.find(|line| is_frame && !line.starts_with(' ')).or(first);
         let quoted = line.map(|line| line.trim().chars().take(QUOTED_CHARACTERS).collect::<String>());
         let printed = quoted.map(|line| format!(" and printed \"{line}\"")).unwrap_or_default();
         relive_timeline::printable(self.failure.map(Failure::describe).unwrap_or_default() + &printed)
@@ -176,5 +180,7 @@ mod tests {
             assert_eq!(printed(one).is_like(&printed(other), &usual), is_alike, "{one} and {other}");
         }
         assert_eq!(printed("ok\n  torn copy").describe(&usual), "exited with 1 and printed \"torn copy\"");
+        let traceback = printed("Traceback:\n  File \"t.py\", line 9\n    go()\nOSError: busy\nFAILED");
+        assert_eq!(traceback.describe(&usual), "exited with 1 and printed \"OSError: busy\"");
     }
 }

@@ -73,12 +73,12 @@ impl Footprint {
     }
 }
 
-/// The folders of which an isolated job has its own view. None is inside another.
+/// The folders of which an isolated job has its own view.
 pub(super) fn private_folders() -> Vec<PathBuf> {
     let all = ["/tmp".into(), std::env::temp_dir(), ".".into()].into_iter();
     let mut all: Vec<PathBuf> = all.filter_map(|folder: PathBuf| folder.canonicalize().ok()).collect();
     all.sort();
-    all.dedup_by(|later, earlier| later.starts_with(earlier));
+    all.dedup();
     all
 }
 

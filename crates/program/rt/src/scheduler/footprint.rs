@@ -119,7 +119,7 @@ pub(crate) fn after_call(number: usize, arguments: &[usize; 6], result: isize) {
         Names::Descriptor(how) => add_path(log, how, fd, b""),
         Names::WatchedPath => add(Use::Lists, None, 1),
         Names::Inotify => {
-            log.add(if result < 0 { Use::Tries } else { Use::Gets }, &[b"the limit on inotify instances"])
+            log.add(if result < 0 { Use::Tries } else { Use::Gets }, &[b"the limit on inotify instances"]);
         }
         Names::Bound | Names::Listening => {
             if number == call::BIND {

@@ -112,3 +112,18 @@ fn only_native_threads_get_a_race_analysis_for_hints() {
         assert_eq!(result["analysed"], analysed, "{result}");
     }
 }
+
+#[test(full)]
+fn an_ordinary_user_can_write_in_an_isolated_folder_below_one_of_root() {
+    needs::NAMESPACES.require();
+    needs::ROOT.require();
+    let script = r#"top=$(mktemp -d /tmp/relive-test.XXXXXX); trap 'rm -rf "$top"' EXIT
+        chmod 755 "$top"; mkdir "$top/own"; chown 65534:65534 "$top/own"; cp "$RELIVE" "$top/relive"; cd "$top/own"
+        setpriv --reuid=65534 --regid=65534 --clear-groups env -i PATH="$PATH" HOME="$PWD" ../relive hunt -n 3 --isolate touch new
+        status=$?; test ! -e new && exit $status"#;
+    let may_unshare = "setpriv --reuid=65534 --regid=65534 --clear-groups unshare --map-root-user --net true";
+    let sandbox = Sandbox::new();
+    let expected = if shell(&sandbox, may_unshare).status == Some(0) { 0 } else { 125 };
+    let run = shell(&sandbox, script);
+    assert_eq!(run.status, Some(expected), "{run:?}");
+}

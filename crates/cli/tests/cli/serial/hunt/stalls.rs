@@ -199,3 +199,22 @@ fn a_goroutine_is_stalled_and_a_woken_one_goes_first() {
     let said = shell(&sandbox, "$RELIVE hunt --why --seed 1 -o found ./program limit").stderr;
     assert!(said.contains("had a stall") && !said.contains("can't find a line"), "{said}");
 }
+
+#[test(full)]
+fn a_tight_limit_in_go_is_blamed_on_time_and_not_on_random_bytes_or_an_order() {
+    needs::program("go").require();
+    let sandbox = Sandbox::new();
+    // The file stands for a moment of load, which delays only the second run.
+    let source = r#"package main
+        import ("os"; "time")
+        func main() {
+            start, pause := time.Now().UnixNano(), time.Millisecond
+            if os.Mkdir("first", 0700) != nil && os.Mkdir("second", 0700) == nil { pause *= 1500 }
+            time.Sleep(pause)
+            if time.Now().UnixNano() - start > 1e9 { os.Exit(1) }
+        }"#;
+    std::fs::write(sandbox.path("main.go"), source).unwrap();
+    succeeds(&sandbox, &format!("{GO_BUILD} -o program main.go"));
+    let (_, result) = hunt(&sandbox, "--why --max-stall 0 ./program");
+    assert_eq!(result["failure"]["why"]["verdict"], "depends-on-clock", "{result}");
+}
