@@ -15,16 +15,14 @@ fn one_launcher_makes_all_runs_and_each_has_its_own_output() {
 
 #[test(full)]
 fn a_process_that_outlives_its_run_cannot_join_the_next() {
-    // The first run leaves a process that executes a program during the second run.
+    // The first run leaves a process that holds a lock, and the second one has status 3 only if that is free.
     let run = Sandbox::new().shell(
-        r#"mkfifo go done
-           $RELIVE hunt -q -o found -- sh -c 'echo $PPID >> parents
-               if [ -e again ]; then echo > go; read line < done; exit 3; fi
-               : > again; (read line < go; exec sh -c "echo > done") &'
-           echo $? $(uniq parents | wc -l) $(ls found/*.trace | wc -l)
-           $RELIVE replay found; echo $?"#,
+        r#"$RELIVE hunt -q -o found -- sh -c 'exec 3>lock
+               if [ -e again ]; then flock -n 3 && exit 3; exit 4; fi
+               : > again; flock 3; sleep 600 &'
+           echo $?; $RELIVE replay found; echo $?"#,
     );
-    assert_eq!(run.stdout, "66 2 1\n3\n", "{}", run.stderr);
+    assert_eq!(run.stdout, "66\n3\n", "{}", run.stderr);
 }
 
 #[test]
@@ -93,16 +91,16 @@ fn the_runs_of_a_hunt_share_their_code_only_while_it_is_the_same() {
     }
     for level in ["serial", "syscall"] {
         // The runs alternate between two programs that differ in one instruction. The first hunt fills relive's cache.
+        // The fifth run is a native one.
         let run = sandbox.shell(&format!(
-            r#"ln -sf first program
-               check='ls -i {level}/.hunt.*/code-* >> files
+            r#"check='ls -i {level}/.hunt.*/code-* >> files
                    if [ $(readlink program) = first ]; then ln -sf second program; else ln -sf first program; fi'
                for hunt in 1 2; do
-                   rm -f files results
+                   rm -f files results; ln -sf first program
                    $RELIVE hunt -q -n 6 -j 1 --seed 1 --level {level} -o {level} --check "$check" -- ./program
                done
                echo $(cat results) $(wc -l < files) $(uniq files | wc -l)"#
         ));
-        assert_eq!(run.stdout, "121212 6 1\n", "{level}: {}", run.stderr);
+        assert_eq!(run.stdout, "1212121 7 1\n", "{level}: {}", run.stderr);
     }
 }

@@ -29,7 +29,7 @@ use std::process::ChildStdout;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 mod binaries;
 mod crashes;
@@ -447,15 +447,18 @@ impl Replayer {
 
     /// How long the part of the run took that the trace has.
     pub fn duration(&self) -> Duration {
-        /// A copy of an unfinished trace may be much younger than its run.
+        /// A later change of an unfinished trace may be that of a copy, and a process id may have been used again.
         const UNFINISHED_MS_MAX: u64 = 600_000;
         let manifest = &self.recording.manifest;
-        let changed = |file: PathBuf| file.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok();
-        let ended = manifest.ended_ms.unwrap_or_else(|| {
+        let last_change = || {
             let files = [self.folder.join(MANIFEST), Series::Recorded.path(&self.folder, 0)];
-            let last_change = files.into_iter().filter_map(changed).max().unwrap_or_default();
-            (last_change.as_millis() as u64).min(manifest.started_ms.saturating_add(UNFINISHED_MS_MAX))
-        });
+            let goes_on = self.recording.processes().any(|process| relive_processes::procfs::alive(process.pid));
+            let now = Some(SystemTime::now()).filter(|_| goes_on);
+            let last = files.iter().filter_map(|file| file.metadata().ok()?.modified().ok()).chain(now).max()?;
+            let last_ms = last.duration_since(UNIX_EPOCH).ok()?.as_millis() as u64;
+            Some(last_ms).filter(|last_ms| last_ms.saturating_sub(manifest.started_ms) < UNFINISHED_MS_MAX)
+        };
+        let ended = manifest.ended_ms.or_else(last_change).unwrap_or(manifest.started_ms);
         Duration::from_millis(ended.saturating_sub(manifest.started_ms))
             .saturating_sub(Duration::from_micros(manifest.dropped_us))
     }

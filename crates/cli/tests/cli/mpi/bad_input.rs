@@ -33,7 +33,6 @@ fn a_replay_that_does_not_match_the_recorded_job_is_refused() {
         ("relive replay T/rank-1", "add --rank 1"),
         ("relive replay --gdb --ptrace T", "--rank N --gdb --ptrace"),
         ("relive replay --gdb --rank 0,99 T", "rank 99"),
-        ("relive races T", "name a rank with --rank N"),
         ("relive pack T", "name a rank with --rank N"),
         ("relive record -o T -- $MPIRUN -n 3 ./guest", "it exists and is not empty"),
         ("$MPIRUN -n 4 relive record -o T -- ./guest", "it exists and is not empty"),

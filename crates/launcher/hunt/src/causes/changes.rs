@@ -16,6 +16,8 @@ use std::time::Duration;
 const PRECISION_NS: u64 = 1_000_000;
 /// Not every run makes the same visits, so a trial gets this many runs to reach its changes.
 const ATTEMPTS: u32 = 3;
+/// Load seldom slows the other threads by more.
+const LENGTHENING: u32 = 4;
 
 /// The stalls or the variation that a failure needs. All visits are those of the failing run.
 #[derive(Debug)]
@@ -50,7 +52,7 @@ pub(super) fn trial(trials: &mut Trials<'_>, experiment: &Experiment) -> Result<
     Ok(Rc::default())
 }
 
-pub(super) fn explain(trials: &mut Trials<'_>, _: Limits) -> Result<Explanation, Stop> {
+pub(super) fn explain(trials: &mut Trials<'_>, limits: Limits) -> Result<Explanation, Stop> {
     let as_it_was = |made: &Made| match made.change.action {
         Action::EndSecond(_) => Change { action: Action::Stall(made.visit.length_ns()), ..made.change },
         _ => made.change,
@@ -59,20 +61,23 @@ pub(super) fn explain(trials: &mut Trials<'_>, _: Limits) -> Result<Explanation,
     if changes.is_empty() {
         return Ok(Explanation::NONE);
     }
-    explain_by(trials, &trials.found.with_inputs(&[source::RANDOM]), changes)
+    explain_by(trials, &trials.found.with_inputs(&[source::RANDOM]), changes, limits.max_stall)
 }
 
 pub(super) fn explain_by(
     trials: &mut Trials<'_>,
     base: &Experiment,
     changes: Vec<Change>,
+    max_stall: Duration,
 ) -> Result<Explanation, Stop> {
     let test = |trials: &mut Trials<'_>, changes: &[Change], earlier: Option<&Evidence>| {
         trials.compare_by(earlier, sides(&base.with_changes(changes), &base.with_changes(&[])), trial)
     };
     let Some(evidence) = test(trials, &changes, None)? else { return Ok(Explanation::NONE) };
-    let whole = Remainder { base, changes, evidence };
-    if whole.evidence.tally.needs_luck() {
+    let mut whole = Remainder { base, changes, evidence };
+    if whole.evidence.tally.needs_luck()
+        && trials.within(0.5, RUNS_MAX, |it| whole.lengthen(it, max_stall))? != Some(true)
+    {
         return Ok(whole.finish(0));
     }
     let least_repeats = whole.evidence.tally.repeats();
@@ -130,6 +135,24 @@ impl Remainder<'_> {
         }
         (self.changes, self.evidence.failing) = (changes, last);
         Ok(None)
+    }
+
+    /// Tries one long stall in place of stalls that may be only just long enough. Returns whether that needs no luck.
+    fn lengthen(&mut self, trials: &mut Trials<'_>, max_stall: Duration) -> Result<bool, Stop> {
+        let action = Action::Stall(max_stall.min(total(&self.changes) * LENGTHENING).as_nanos() as u64);
+        let stalls = self.made().into_iter().filter(|made| made.stall().is_some());
+        let changes: Vec<Change> = stalls.filter_map(|made| self.at(&made, action)).take(ATTEMPTS as usize).collect();
+        for long in changes.into_iter().map(|change| self.base.with_changes(&[change])) {
+            if trial(trials, &long)?.verdict != Verdict::Fails {
+                continue;
+            }
+            let tested = trials.compare_by(Some(&self.evidence), sides(&long, &self.base.with_changes(&[])), trial)?;
+            if let Some(evidence) = tested.filter(|it| it.is_confirmed && !it.tally.needs_luck()) {
+                (self.changes, self.evidence) = (long.changes, evidence);
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn reduce(&mut self, trials: &mut Trials<'_>) -> Result<(), Stop> {

@@ -68,7 +68,7 @@ fn search(trials: &mut Trials<'_>, base: &Experiment, plain: &Trial, max_stall: 
         // Among so many plans, one failure may well be chance.
         if stalled.verdict == Verdict::Fails && trial(trials, &plan)?.verdict == Verdict::Fails {
             tests += 1;
-            if let pair @ Explanation::Pair(_) = explain_by(trials, base, plan.changes)? {
+            if let pair @ Explanation::Pair(_) = explain_by(trials, base, plan.changes, max_stall)? {
                 return Ok(pair);
             }
         }

@@ -131,7 +131,9 @@ impl Identity {
         // One mistake may break more checks in one run than in another.
         let (one, another) = (self.marks(usual), other.marks(usual));
         let is_nested = one.is_subset(&another) || another.is_subset(&one);
-        self.failure == other.failure && is_nested && one.is_empty() == another.is_empty()
+        // An MPI launcher may lose the last output of a rank when it ends the job.
+        let may_be_lost = matches!(self.origin, Some(Origin::Rank(_)));
+        self.failure == other.failure && is_nested && (may_be_lost || one.is_empty() == another.is_empty())
     }
 
     /// A phrase such as `exited with 1 and printed "lost"`.
@@ -180,6 +182,8 @@ mod tests {
             assert_eq!(printed(one).is_like(&printed(other), &usual), is_alike, "{one} and {other}");
         }
         assert_eq!(printed("ok\n  torn copy").describe(&usual), "exited with 1 and printed \"torn copy\"");
+        let of_job = |text| Identity { origin: Some(super::Origin::Rank(0)), ..printed(text) };
+        assert!(of_job("").is_like(&of_job("called abort"), &usual));
         let traceback = printed("Traceback:\n  File \"t.py\", line 9\n    go()\nOSError: busy\nFAILED");
         assert_eq!(traceback.describe(&usual), "exited with 1 and printed \"OSError: busy\"");
     }

@@ -159,7 +159,7 @@ fn entries_are_stored_as_differences() {
 
 #[test]
 fn unknown_codes_and_numbers_out_of_range_are_rejected() {
-    for code in 0xCC..=0xCF {
+    for code in 0xCE..=0xCF {
         assert_eq!(decode(&[code, 0, 0]), Err(Malformed::Unknown(code)));
     }
     let cases: [(&[u8], &str); 6] = [

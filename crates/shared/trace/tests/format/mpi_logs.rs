@@ -146,7 +146,7 @@ fn a_log_needs_a_whole_head_and_whole_entries() {
     let with = |entries: &[u8]| Log::parse(3, [&[0; HEAD_BYTES], entries].concat());
     assert_eq!(with(&[]).map(|log| (log.head, log.bytes())), Ok((Head::default(), 0)));
     assert_eq!(with(&[0xC6, 1]), Err(Fault::Record { thread: 3, cause: Malformed::Truncated }));
-    assert_eq!(with(&[0xCC]), Err(Fault::Record { thread: 3, cause: Malformed::Unknown(0xCC) }));
+    assert_eq!(with(&[0xCE]), Err(Fault::Record { thread: 3, cause: Malformed::Unknown(0xCE) }));
 }
 
 #[test]

@@ -184,7 +184,7 @@ fn the_codes_of_mpi_entries_are_as_published() {
         assert!((first..=last).contains(&bytes[0]), "{name}");
         unused.retain(|code| !(first..=last).contains(code));
     }
-    assert_eq!(unused, (0xCC..=0xCF).collect::<Vec<_>>());
+    assert_eq!(unused, (0xCE..=0xCF).collect::<Vec<_>>());
 }
 
 #[test]
