@@ -167,7 +167,8 @@ impl<'a> Trials<'a> {
         }
         let Experiment { plan, script, changes, .. } = experiment;
         let planned = (plan.steering, script.len(), changes.len(), changes.first());
-        log::debug!("trial {} with {planned:?}: {:?}", self.count, trial.verdict);
+        let Identity { failure, origin, .. } = &trial.identity;
+        log::debug!("trial {} with {planned:?}: {failure:?} in {origin:?}: {:?}", self.count, trial.verdict);
         Ok(trial)
     }
 

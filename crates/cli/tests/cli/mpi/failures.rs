@@ -26,7 +26,9 @@ fn a_rank_that_dies_dies_at_the_same_call(mpi: Mpi) {
         let replayed = site.run(&format!("relive replay {how}")).expect_code(status);
         assert!(printed(&recorded).contains("ticket="), "{}", recorded.text());
         assert_eq!(printed(&replayed), printed(&recorded), "{how} under {mpi:?}");
-        expect_message(&replayed, &[&format!("{text}{}", stats["ranks"][1]["calls"]), "as recorded"]);
+        // No replay can repeat a SIGKILL, so it ends where the trace does.
+        let ending = if how == "kill" { "the recording ends here" } else { "as recorded" };
+        expect_message(&replayed, &[&format!("{text}{}", stats["ranks"][1]["calls"]), ending]);
     }
 }
 

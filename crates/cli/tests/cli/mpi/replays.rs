@@ -130,7 +130,15 @@ fn numpy_with_its_threads_is_loaded_after_mpi_init() {
         total = MPI.COMM_WORLD.allreduce((matrix @ matrix).sum())\nif MPI.COMM_WORLD.rank == 0: print(total)\n";
     site.write("matrices.py", program);
     // Without -I the listing of the script's folder is an input, which the second trace changes.
-    check(&site, "--bind-to none /usr/bin/python3 -I matrices.py");
+    let job = "$MPIRUN -n 3 --bind-to none /usr/bin/python3 -I matrices.py";
+    for (options, trace) in [("--order-only", "O"), ("--level serial", "S")] {
+        let recorded = site.run(&format!("relive record {options} -o {trace} -- {job}")).expect_code(0).text();
+        assert_eq!(site.run(&format!("relive replay {trace}")).expect_code(0).text(), recorded, "{options}");
+    }
+    // The default trace promises only its order, and says so.
+    let recorded = site.run(&format!("relive record -o T -- {job}")).expect_code(0);
+    expect_message(&recorded, &["the threads of OpenBLAS run in parallel", "--level serial"]);
+    assert_eq!(site.run("relive replay --allow-rebuilt T").expect_code(0).text(), recorded.text());
 }
 
 #[test]

@@ -71,15 +71,16 @@ enum Searched {
 /// Searches among `count` choices. `trial` repeats the given number of them.
 fn search<E>(count: usize, mut trial: impl FnMut(usize) -> Result<Trial, E>) -> Result<Searched, E> {
     let mut best_of = |times: u32, given: usize| {
-        let mut result = Trial::Fails;
-        for _ in 0..times {
+        // Another failure is no evidence either way, as long as it is the rarer one.
+        let (mut alike, mut others) = (0, 0);
+        while alike < times && others < times {
             match trial(given)? {
                 Trial::Passes(common) if common >= given => return Ok(Trial::Passes(common)),
-                Trial::Fails => {}
-                _ => result = Trial::FailsDifferently,
+                Trial::Fails => alike += 1,
+                _ => others += 1,
             }
         }
-        Ok(result)
+        Ok(if alike == times { Trial::Fails } else { Trial::FailsDifferently })
     };
     let Trial::Passes(mut passes) = best_of(FIRST_TRIALS, 0)? else { return Ok(Searched::AlwaysFails) };
     // The starts that have failed so far, the shortest last.
@@ -207,6 +208,16 @@ mod tests {
             });
             assert_eq!(found, Ok(Searched::At(decisive)));
         }
+    }
+
+    #[test]
+    fn a_rare_other_failure_does_not_hide_the_choice() {
+        let mut runs = 0;
+        let found = search(1, |given| {
+            runs += 1;
+            Ok::<_, ()>([Trial::Passes(0), if runs % 3 == 0 { Trial::FailsDifferently } else { Trial::Fails }][given])
+        });
+        assert_eq!(found, Ok(Searched::At(0)));
     }
 
     #[test]

@@ -114,10 +114,10 @@ impl Identity {
     }
 
     /// The source lines of the first paragraph that names unusual ones, since the later ones may be the stacks of other
-    /// threads. Without such lines, the unusual words.
-    fn marks(&self, usual: &Usual) -> BTreeSet<String> {
+    /// threads.
+    fn lines(&self, usual: &Usual) -> Option<BTreeSet<String>> {
         let mut lines = self.printed.split("\n\n").map(|paragraph| usual.lacks(source_lines(paragraph)));
-        lines.find(|lines| !lines.is_empty()).unwrap_or_else(|| usual.lacks(words(&self.printed)))
+        lines.find(|lines| !lines.is_empty())
     }
 
     pub(crate) fn is_like(&self, other: &Self, usual: &Usual) -> bool {
@@ -129,7 +129,11 @@ impl Identity {
             return self.is_hang() && other.is_hang();
         }
         // One mistake may break more checks in one run than in another.
-        let (one, another) = (self.marks(usual), other.marks(usual));
+        let (one, another) = match (self.lines(usual), other.lines(usual)) {
+            (Some(one), Some(another)) => (one, another),
+            // A warning with a source line may come in only one of the runs.
+            _ => (usual.lacks(words(&self.printed)), usual.lacks(words(&other.printed))),
+        };
         let is_nested = one.is_subset(&another) || another.is_subset(&one);
         // An MPI launcher may lose the last output of a rank when it ends the job.
         let may_be_lost = matches!(self.origin, Some(Origin::Rank(_)));
@@ -138,7 +142,7 @@ impl Identity {
 
     /// A phrase such as `exited with 1 and printed "lost"`.
     pub(crate) fn describe(&self, usual: &Usual) -> String {
-        let marks = self.marks(usual);
+        let marks = self.lines(usual).unwrap_or_else(|| usual.lacks(words(&self.printed)));
         let has_mark = |line: &&str| source_lines(line).chain(words(line)).any(|part| marks.contains(&part));
         let mut lines = self.printed.lines().skip_while(|line| !has_mark(line) && !line.contains("\", line "));
         let first = lines.next().filter(|_| !self.is_hang());
@@ -177,6 +181,8 @@ mod tests {
             ("lost 3 of 40 in /tmp/abc after 0.2s", "lost 11 of 40 in /tmp/xyz after 1.0s", true),
             ("FAIL test_first", "FAIL test_second", false),
             ("", "lost", false),
+            ("lost", "lost\nserver.c:5: warning", true),
+            ("lost", "a.c:7: Assertion failed", false),
             ("", "ok", true),
         ] {
             assert_eq!(printed(one).is_like(&printed(other), &usual), is_alike, "{one} and {other}");
