@@ -17,10 +17,10 @@ fn one_launcher_makes_all_runs_and_each_has_its_own_output() {
 fn a_process_that_outlives_its_run_cannot_join_the_next() {
     // The first run leaves a process that holds a lock, and the second one has status 3 only if that is free.
     let run = Sandbox::new().shell(
-        r#"$RELIVE hunt -q -o found -- sh -c 'exec 3>lock
+        r"$RELIVE hunt -q -o found -- sh -c 'exec 3>lock
                if [ -e again ]; then flock -n 3 && exit 3; exit 4; fi
                : > again; flock 3; sleep 600 &'
-           echo $?; $RELIVE replay found; echo $?"#,
+           echo $?; $RELIVE replay found; echo $?",
     );
     assert_eq!(run.stdout, "66\n3\n", "{}", run.stderr);
 }

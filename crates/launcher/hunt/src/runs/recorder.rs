@@ -26,6 +26,7 @@ static TRIALS: AtomicU64 = AtomicU64::new(0);
 
 /// A trial that has been started.
 struct Attempt {
+    asked: Experiment,
     job: Job,
     /// Its files go with it. `None` while it runs.
     trial: Option<Trial>,
@@ -55,16 +56,6 @@ impl<'a> Catch<'a> {
     }
 }
 
-/// Whether `job` makes the trial of `experiment`.
-fn makes(job: &Job, experiment: &Experiment) -> bool {
-    let Experiment { seed, plan, script, changes, given, phase } = &job.experiment;
-    let is_same_plan =
-        *plan == relive_session::record::Plan { longest_run: plan.longest_run, ..experiment.plan.clone() };
-    is_same_plan
-        && (seed, changes, phase) == (&experiment.seed, &experiment.changes, &experiment.phase)
-        && (script, given) == (&experiment.script, &experiment.given)
-}
-
 impl Recorder<'_> {
     fn timeout(&self, clock_divisor: Option<u32>) -> Duration {
         let Catch { options, found, .. } = self.catch;
@@ -86,26 +77,26 @@ impl Recorder<'_> {
     fn start(&mut self, wanted: &[&Experiment]) -> Result<(), Stop> {
         for (index, &experiment) in wanted.iter().enumerate() {
             let earlier = wanted[..index].iter().filter(|&&it| it == experiment).count();
-            if self.attempts.iter().filter(|it| makes(&it.job, experiment)).count() > earlier {
+            if self.attempts.iter().filter(|it| it.asked == *experiment).count() > earlier {
                 continue;
             }
             if !self.capacity.admits(self.running()) && (index > 0 || self.capacity.most() == 1) {
                 break;
             }
             let options = self.catch.options;
-            let mut experiment = experiment.clone();
+            let (asked, mut experiment) = (experiment.clone(), experiment.clone());
             experiment.plan.longest_run = self.longest_run;
             let timeout = self.timeout(experiment.plan.clock_divisor);
             let files = RunFiles(options.scratch.join(format!("trial-{}", TRIALS.fetch_add(1, Relaxed))));
             (self.catch.on_trial)();
             let job = Job::start(options, (0, files), experiment, timeout, &mut self.launchers, self.blocked)?;
-            self.attempts.push(Attempt { job, trial: None });
+            self.attempts.push(Attempt { asked, job, trial: None });
         }
         Ok(())
     }
 
     fn finish(&mut self, index: usize, failure: Option<Failure>) -> io::Result<()> {
-        let (options, Attempt { job, trial }) = (self.catch.options, &mut self.attempts[index]);
+        let (options, Attempt { job, trial, .. }) = (self.catch.options, &mut self.attempts[index]);
         if failure.is_none() {
             self.longest_run.get_or_insert(job.elapsed());
         }
@@ -134,7 +125,7 @@ impl Oracle for Recorder<'_> {
         self.attempts.drain(..self.attempts.len().saturating_sub(SPARE_MAX));
         loop {
             self.start(&wanted)?;
-            let own = self.attempts.iter().position(|it| makes(&it.job, experiment));
+            let own = self.attempts.iter().position(|it| it.asked == *experiment);
             if let Some(index) = own.filter(|&index| self.attempts[index].trial.is_some()) {
                 return Ok(self.attempts.remove(index).trial.expect("it has ended"));
             }
@@ -145,7 +136,7 @@ impl Oracle for Recorder<'_> {
             }
             self.capacity.watch();
             for index in 0..self.attempts.len() {
-                let Attempt { job, trial: None } = &mut self.attempts[index] else { continue };
+                let Attempt { job, trial: None, .. } = &mut self.attempts[index] else { continue };
                 match job.advance(options, &mut self.launchers, self.blocked)? {
                     Progress::Failed(failure) => self.finish(index, Some(failure))?,
                     Progress::Passed => self.finish(index, None)?,
