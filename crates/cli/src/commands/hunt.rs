@@ -270,6 +270,7 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
         HuntError::Record { status, message } => ExitWith { code: status, message }.into(),
         error => anyhow::Error::from(error),
     })?;
+    summary::report_collision(&summary);
     if !options.quiet {
         summary::report_dropped(&summary, options);
     }

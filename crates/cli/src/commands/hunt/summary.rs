@@ -125,6 +125,17 @@ pub(super) fn next_hunt(options: &HuntArgs, again: Option<&Path>) -> String {
     output::command(words.iter().chain(&options.program).map(AsRef::as_ref))
 }
 
+/// A rare failure of the program itself passes alone too, so even `--quiet` does not hide this.
+pub(super) fn report_collision(summary: &Summary) {
+    if let Some((run, shared)) = summary.collision.as_ref().zip(summary.shared()) {
+        message::say(format_args!(
+            "dropped {run}: another run was using {}, and alone it passed; if sharing that does no harm, the failure is \
+             real, so hunt with --jobs 1",
+            shared.name
+        ));
+    }
+}
+
 pub(super) fn report_dropped(summary: &Summary, options: &HuntArgs) {
     if summary.overdue > 0 {
         message::say(format_args!(
@@ -132,9 +143,6 @@ pub(super) fn report_dropped(summary: &Summary, options: &HuntArgs) {
             output::counted(summary.overdue, "run"),
             format_duration(options.timeout)
         ));
-    }
-    if let Some((run, shared)) = summary.collision.as_ref().zip(summary.shared()) {
-        message::say(format_args!("dropped {run}: another run was using {}, and alone it passed", shared.name));
     }
     if summary.too_slow > 0 {
         let runs = output::counted(summary.too_slow, "run");

@@ -55,6 +55,8 @@ fn a_collision_is_no_finding_and_does_not_hide_one() {
             && result["shared"].as_str() == sandbox.path("work").to_str(),
         "{result}"
     );
+    let quiet = succeeds(&sandbox, &format!("rm met; $RELIVE hunt -q -n 6 -j 2 --max-stall 0 sh -c '{meet}'")).stderr;
+    assert!(quiet.starts_with("relive: dropped run") && quiet.ends_with("hunt with --jobs 1"), "{quiet}");
     let (status, result) = hunt(&sandbox, "-j 4 sh -c ': >log; sleep 0.1; exit 3'");
     assert!(status == Some(66) && result["failure"]["beside"].is_null(), "{result}");
 }
