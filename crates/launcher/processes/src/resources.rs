@@ -31,7 +31,7 @@ impl Resources {
     fn within(mut self, groups: &[PathBuf]) -> Self {
         for group in groups {
             let number = |name| fs::read_to_string(group.join(name)).ok()?.trim().parse::<u64>().ok();
-            // The kernel takes back the cache of files that nobody uses.
+            // The kernel reclaims inactive pages of the page cache.
             let cache = procfs::value(&group.join("memory.stat").to_string_lossy(), "inactive_file ");
             let cache = cache.and_then(|it| it.parse().ok()).unwrap_or(0);
             let left = |[limit, used]: [&'static str; 2], spare| {

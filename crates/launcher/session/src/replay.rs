@@ -453,7 +453,7 @@ impl Replayer {
         let last_change = || {
             let files = [self.folder.join(MANIFEST), Series::Recorded.path(&self.folder, 0)];
             let goes_on = self.recording.processes().any(|process| relive_processes::procfs::alive(process.pid));
-            let now = Some(SystemTime::now()).filter(|_| goes_on);
+            let now = goes_on.then(SystemTime::now);
             let last = files.iter().filter_map(|file| file.metadata().ok()?.modified().ok()).chain(now).max()?;
             let last_ms = last.duration_since(UNIX_EPOCH).ok()?.as_millis() as u64;
             Some(last_ms).filter(|last_ms| last_ms.saturating_sub(manifest.started_ms) < UNFINISHED_MS_MAX)

@@ -164,7 +164,8 @@ impl Shrinker {
         let repeated = self.repeat(trials, log)?;
         for repeats in [1, CAREFUL_REPEATS] {
             trials.repeats = repeats;
-            if let Some(repeated) = repeated.as_ref().filter(|_| trials.count - start < EDITING_RUNS / 2)
+            if let Some(repeated) = &repeated
+                && trials.count - start < EDITING_RUNS / 2
                 && let Some(explanation) = self.attempt(trials, repeated)?
             {
                 return Ok(explanation);

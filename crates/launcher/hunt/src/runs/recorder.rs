@@ -18,7 +18,7 @@ const TRIAL_FACTOR: u32 = 10;
 /// The same if the failure is no hang, so that a wrong guess only loses a trial.
 const TRIAL_FACTOR_WITHOUT_HANG: u32 = 4;
 const TRIAL_MARGIN: Duration = Duration::from_secs(2);
-/// So many trials are kept that nobody has asked for.
+/// The most trials that are kept although the search has not used them.
 const SPARE_MAX: usize = 16;
 
 /// Numbers the files of all trials, because those of one search may outlast the next.

@@ -57,7 +57,7 @@ impl Hunt<'_> {
             return Ok(Some(found));
         }
         // A finding must not be lost for a lack of time, nor a collision be reported.
-        let deadline = self.budget.deadline().filter(|_| shared.is_none());
+        let deadline = if shared.is_none() { self.budget.deadline() } else { None };
         let alone = self
             .trials_until(&found, deadline)
             .first(RUNS_ALONE, &found.experiment, Verdict::Fails)

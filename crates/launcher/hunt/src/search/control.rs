@@ -189,9 +189,11 @@ impl Hunt<'_> {
                 return Ok(None);
             }
         };
-        match refusal.filter(|_| self.summary.passed == 0 && self.fails_only_when_recorded(&found).unwrap_or(false)) {
-            Some(refusal) => Err(HuntError::Refused(refusal).into()),
-            None => Ok(Some(Found { doubt, ..found })),
+        match refusal {
+            Some(refusal) if self.summary.passed == 0 && self.fails_only_when_recorded(&found).unwrap_or(false) => {
+                Err(HuntError::Refused(refusal).into())
+            }
+            _ => Ok(Some(Found { doubt, ..found })),
         }
     }
 

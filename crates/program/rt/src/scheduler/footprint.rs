@@ -125,12 +125,15 @@ pub(crate) fn after_call(number: usize, arguments: &[usize; 6], result: isize) {
             if number == call::BIND {
                 add_address(log, how, address_at(arguments[1], arguments[2]));
             }
-            add_address(log, Use::Gets, own_address(fd).filter(|_| result == 0));
+            if result == 0 {
+                add_address(log, Use::Gets, own_address(fd));
+            }
         }
         // To connect a datagram socket sends nothing. Resolvers do it to sort their addresses.
         Names::Peer(index) if (result >= 0 || result == EINPROGRESS) && arguments[index] != 0 => {
-            let is_silent = number == call::CONNECT && type_of(fd) == SOCK_DGRAM;
-            add_address(log, Use::Reaches, address_at(arguments[index], arguments[index + 1]).filter(|_| !is_silent));
+            if number != call::CONNECT || type_of(fd) != SOCK_DGRAM {
+                add_address(log, Use::Reaches, address_at(arguments[index], arguments[index + 1]));
+            }
         }
         Names::SystemVKey if fd as u32 != 0 => {
             log.add(how, &[b"the System V key ", decimal::digits((fd as u32).into(), &mut [0; _])]);
