@@ -96,6 +96,8 @@ pub(crate) fn first_race(replayer: &Replayer, diverged: &DivergenceReport, setti
 pub(crate) fn quick_report(folder: &Path, settings: &Settings<'_>) -> Option<Report> {
     /// The detector slows a program down several times, and a stuck replay waits for a multiple of that.
     const RECORDING_MS_MAX: u64 = 1000;
+    /// The limit on the search for the race behind a divergence, or on a chain of `why`. After it the report silently
+    /// names no race.
     const SEARCH_TIME: Duration = Duration::from_secs(5);
     let replayer = Replayer::open(folder, &embedded::runtime().ok()?, settings.allow).ok()?;
     let manifest = &replayer.recording().manifest;

@@ -188,6 +188,7 @@ impl Embedded {
     /// The mtime given to the unpacked file: a time in 1970 derived from the content hash, which a later write will not
     /// reproduce.
     fn artificial_mtime(&self) -> SystemTime {
+        /// The range of these times.
         const YEAR_SECONDS: u64 = 365 * 24 * 3600;
         let mixed = self.name.bytes().fold(0u64, |hash, byte| hash.wrapping_mul(31).wrapping_add(u64::from(byte)));
         UNIX_EPOCH + Duration::from_secs(mixed % YEAR_SECONDS)

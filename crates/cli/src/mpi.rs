@@ -30,6 +30,7 @@ pub(crate) fn fresh_name() -> String {
 /// The first rank on the host prints it. Any other rank sleeps first, so that the MPI launcher does not kill the first
 /// rank before it has printed. It then prints only if `has_started` shows that the first rank did not fail.
 pub(crate) fn reported_once<T>(member: &Member, result: Result<T>, has_started: impl FnOnce() -> bool) -> Result<T> {
+    /// The time for the host's first rank to print. Then the failing rank exits.
     const GRACE: Duration = Duration::from_secs(1);
     result.map_err(|error| {
         let code = exit::of_error(&error);

@@ -29,6 +29,7 @@ pub(crate) struct ReplayBar {
 
 impl ReplayBar {
     pub(crate) fn of(replayer: &Replayer, what: &'static str, quiet: bool) -> io::Result<Self> {
+        /// How often the bar is updated.
         const POLL_INTERVAL: Duration = Duration::from_millis(100);
         let bar = if quiet { ProgressBar::hidden() } else { ProgressBar::new(replayer.recording().events()) };
         if bar.is_hidden() {

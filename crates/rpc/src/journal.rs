@@ -253,6 +253,7 @@ impl Journal {
             );
             tokio::task::block_in_place(|| {
                 while is_behind() {
+                    // The time between polls affects only speed.
                     std::thread::sleep(Duration::from_millis(1));
                 }
             });

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long the main task waits without any event. The wait needs a limit, because a task may in turn wait for what the
-/// main task does after it has dropped the `Processor`.
+/// main task does after it has dropped the `Processor`. The expiry is reported only if a recorded call is then dropped.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Lives as long as the future of a spawned task.

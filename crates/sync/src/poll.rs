@@ -41,6 +41,7 @@ fn pause(rounds: u32) {
     const YIELDS: u32 = 64;
     match rounds.checked_sub(YIELDS) {
         None => std::thread::yield_now(),
+        // The pause grows to 1 ms. It affects only speed, because the caller tests again.
         Some(sleeps) => std::thread::sleep(Duration::from_micros(10 * u64::from(sleeps.min(100)))),
     }
 }

@@ -31,7 +31,8 @@ const ROUNDS_MAX: usize = 24;
 /// Learning succeeds after this many consecutive rounds without a new access, if the last recording replays. One round
 /// is not enough, because what threads do depends on the schedule.
 const STABLE_ROUNDS: usize = 2;
-/// Learning stops after this many consecutive rounds without a new access, even if the recording diverges.
+/// Learning stops after this many consecutive rounds without a new access, even if the recording diverges. A stop at
+/// either limit is reported.
 const GIVE_UP_ROUNDS: usize = 6;
 /// Learning also succeeds after this many consecutive recordings have replayed, several times each.
 const REPLAYING_ROUNDS: usize = 4;

@@ -26,7 +26,8 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// The search for the holders of locks may take as long as the replay, plus this.
+/// The search for the holders of locks may take as long as the replay, plus this. After that the holders silently stay
+/// unknown, and the hang may be undecided.
 const HOLDERS_MARGIN: Duration = Duration::from_secs(10);
 
 /// Why the logical threads of a process are unknown.

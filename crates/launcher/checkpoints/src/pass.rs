@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 const POLL: futex::Timespec = futex::Timespec { tv_sec: 0, tv_nsec: 2_000_000 };
 /// The way to the next breakpoint often takes less than this, which is about the cost of a sleep.
 const SPIN: Duration = Duration::from_micros(30);
-/// A replay that has not halted this long after a termination signal is given up.
+/// A replay that has not halted this long after a termination signal is killed, which is reported.
 const HALT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// With this much of standard output and standard error echoed before, a pass shows nothing.

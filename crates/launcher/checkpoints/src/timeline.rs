@@ -27,6 +27,7 @@ const NEAR_TICKS: u64 = 1 << 12;
 /// A trace does not show where a running thread was killed. So a request without a limit ends after the last record, once it
 /// has taken this many times as long as the recording, plus the margin.
 const KILLED_FACTOR: u32 = 3;
+/// The margin of that limit. The program stops there, and a note reports it.
 const KILLED_MARGIN: Duration = Duration::from_secs(2);
 
 /// Where a movement has ended.

@@ -67,7 +67,8 @@ const NAME: &str = "relive-control";
 /// The name of the memfd that stands in for shared files in a replay.
 pub const POOL_NAME: &str = "relive-shared";
 const POOL_BYTES: u64 = SHARED_FILES as u64 * SHARED_FILE_BYTES;
-/// The most by which file timestamps lag the system clock.
+/// The most by which file timestamps lag the system clock. A binary that changed up to this long before the start is
+/// saved even if disk space is short.
 const FILE_TIME_LAG_MAX: Duration = Duration::from_millis(10);
 /// How many descriptors a session opens after the control block: an eventfd, a socket, a pidfd, a pipe and a data file.
 const SPARE_DESCRIPTORS: usize = 6;

@@ -35,7 +35,8 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// How long a client may take to send its request. After that its connection is closed.
+/// How long a client may take to send its request. After that its connection is closed silently, and it gets no
+/// descriptor.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// A bound on the walk up a process's ancestors, far above the depth of any real process tree.
 const ANCESTORS_MAX: usize = 10_000;

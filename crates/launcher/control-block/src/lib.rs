@@ -34,7 +34,8 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// How often the slots are checked for dead processes, however often the thread is woken.
+/// How often the slots are checked for dead processes, however often the thread is woken. A slot that is seen dead
+/// twice in a row is freed.
 const DEAD_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A running service; stops when dropped.

@@ -21,7 +21,8 @@ pub struct Limits {
     pub bytes: Option<u64>,
 }
 
-/// The lower bound on the duration limit. It keeps the launcher from busy-waiting for the program to start.
+/// The lower bound on the duration limit. It keeps the launcher from busy-waiting for the program to start. At that
+/// limit the recording ends, which is reported, and the program continues.
 const DURATION_MIN: Duration = Duration::from_millis(1);
 
 /// Which limit was reached.

@@ -147,6 +147,7 @@ fn pid_of(shared: &ControlBlock, thread: u32) -> u32 {
 /// Runs the replay until the selected process waits for the debugger. Returns a note if the replay ended or diverged
 /// first.
 fn run_until_attach_point(run: &Run<'_>) -> Result<Option<Note>, DebugError> {
+    /// How often the launcher checks whether the process waits for gdb.
     const POLL_INTERVAL: Duration = Duration::from_millis(5);
     let mut watch = run.watch();
     while run.shared.control().debugger.load(Acquire) != word::WANTED {

@@ -78,18 +78,20 @@ const WEIGHTS: [(Generator, u64); 16] = [
 /// Seeds get one of this many turns if no process has threads, or if a plain run is long. Such a run mostly sleeps, or
 /// starts a runtime on which a strategy spends its switches.
 const TURNS_PER_RARE_SEED: u64 = 4;
+/// A plain run that takes longer counts as long, so that more runs have stalls.
 const LONG_RUN: Duration = Duration::from_millis(500);
 /// A name proves nothing, so one run in this many disturbs the tools too.
 const RUNS_PER_RUN_WITH_TOOLS: u64 = 7;
 /// A run may have one switch for this much CPU time of the cheapest earlier one.
 const CPU_US_PER_SWITCH: u64 = 256;
-/// A run that is busy at its timeout gets this many times as long as the longest plain run, plus the margin.
 const OVERTIME_FACTOR: u32 = 3;
+/// A run that is busy at its timeout gets [`OVERTIME_FACTOR`] times as long as the longest plain run, plus this, and is
+/// then reported as failed. Any run's strategy silently becomes the plain one after the same time.
 const OVERTIME_MARGIN: Duration = Duration::from_secs(1);
 /// A delay must outlast the other threads, so it is twice the shortest run plus this. It must not cause a timeout, so it
 /// takes at most a quarter of the time that a run has to spare.
 const DELAY_MIN: Duration = Duration::from_millis(20);
-/// Stalls may take half as long as the rest of the hunt, plus this.
+/// Stalls may take half as long as the rest of the hunt, plus this. Beyond that the next runs have none.
 const STALLS_MARGIN: Duration = Duration::from_secs(2);
 /// A visit gets this many tries from each generator, and one more after so many runs.
 const TRIES: u64 = 3;

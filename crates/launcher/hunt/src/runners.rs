@@ -1,5 +1,4 @@
-//! Reads from a run's output whether its test runner has run no test. Most runners then exit with 0, and a hunt hides
-//! the output of such runs.
+//! Reads from a run's output whether its runner ran no test. Most then exit with 0, so a hunt would hide that output.
 //!
 //! A run is refused only if a runner in its process tree says that it ran nothing, and none says that it ran something.
 //! Any other output is taken to come from the program under test.

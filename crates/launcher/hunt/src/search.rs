@@ -28,9 +28,10 @@ use std::time::{Duration, Instant};
 
 /// The search for candidates watches all data under locks, so it may take this many times as long as an analysis.
 const CANDIDATES_FACTOR: u32 = 10;
+/// The margin of that search. If it exceeds its time, no run is steered towards its races, and the expiry is silent.
 const CANDIDATES_MARGIN: Duration = Duration::from_secs(5);
-/// A run may hang if it has taken this many times as long as the longest one that has passed, plus the margin.
 const UNFINISHED_FACTOR: u32 = 3;
+/// A run may hang after [`UNFINISHED_FACTOR`] times the longest passing one, plus this. It then outlasts `--time`.
 const UNFINISHED_MARGIN: Duration = Duration::from_secs(1);
 /// The output of this many of the first runs shows what passing runs print.
 const USUAL_RUNS: u64 = 16;

@@ -14,8 +14,9 @@ use std::time::{Duration, Instant};
 /// The name of the library with `HotSpot`.
 pub const LIBRARY: &str = "libjvm.so";
 
-/// After this time the tool is killed, and the Java threads stay unknown.
+/// After this time the tool is killed, and the Java threads stay unknown. That is reported.
 const TOOL_LIMIT: Duration = Duration::from_mins(3);
+/// How often the launcher checks whether the tool has ended.
 const TOOL_POLL: Duration = Duration::from_millis(20);
 
 pub(crate) use dump::frame;

@@ -28,7 +28,8 @@ impl Family {
 
     /// Kills and reaps all members.
     pub(crate) fn kill(&self) {
-        /// A process that has switched to another user cannot be killed, so give up after this many rounds of 2 ms.
+        /// A process that has switched to another user cannot be killed, so give up after this many rounds of 2 ms. The
+        /// survivors silently keep running.
         const KILL_ROUNDS_MAX: u32 = 500;
         for _ in 0..KILL_ROUNDS_MAX {
             let left = self.members();
@@ -39,6 +40,7 @@ impl Family {
             for &(pid, _) in &left {
                 procfs::signal(pid, Signal::KILL);
             }
+            // A killed process needs a moment before it can be reaped.
             std::thread::sleep(Duration::from_millis(2));
             for (pid, _) in left {
                 reap(pid);

@@ -22,7 +22,8 @@ use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a replay that has no events left must be idle before it is ended as the recording was.
+/// How long a replay that has no events left must be idle before it is ended as the recording was. The signal that
+/// ended the recording, or `SIGKILL`, is then sent silently.
 const IDLE_BEFORE_END: Duration = Duration::from_millis(400);
 /// A report names at most this many waiting threads.
 const WAITS_SHOWN: usize = 8;

@@ -6,7 +6,8 @@
 
 use std::time::{Duration, Instant};
 
-/// A longer gap between two samples means that the launcher was stopped, or that the machine was suspended.
+/// A longer gap between two samples means that the launcher was stopped, or that the machine was suspended. Such a gap
+/// counts towards no timeout.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 
 /// When the value `P` has last changed, and when the program was last active.

@@ -447,7 +447,8 @@ impl Replayer {
 
     /// How long the part of the run took that the trace has.
     pub fn duration(&self) -> Duration {
-        /// A later change of an unfinished trace may be that of a copy, and a process id may have been used again.
+        /// The longest duration that is assumed for a recording without an end. A later change of an unfinished trace
+        /// may be that of a copy, and a process id may have been used again.
         const UNFINISHED_MS_MAX: u64 = 600_000;
         let manifest = &self.recording.manifest;
         let last_change = || {

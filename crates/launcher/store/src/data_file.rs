@@ -227,6 +227,7 @@ pub fn detach(path: &Path) -> io::Result<()> {
 /// # Errors
 /// If the file cannot be copied or replaced.
 pub fn detach_whole(path: &Path, is_whole: impl Fn(&Path) -> bool) -> io::Result<()> {
+    /// If no copy is accepted, the last one is used silently.
     const ATTEMPTS: u32 = 8;
     let copy = path.with_extension("copy");
     // `is_whole` needs the compressed parts too, if there are any.

@@ -131,6 +131,7 @@ pub fn start(path: &Path) -> io::Result<()> {
 
 /// Measures the frequency of the time stamp counter, to about four digits.
 fn ticks_per_ms() -> u64 {
+    /// The length of the measurement.
     const PERIOD: Duration = Duration::from_millis(2);
     // The thread may be preempted between reading the two clocks, so take the closest of some tries.
     let read_both = || {

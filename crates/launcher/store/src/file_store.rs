@@ -34,7 +34,8 @@ const CONTENT_PREFIX: &str = "content-";
 const READ_ONLY: u32 = 0o400;
 /// A recording verifies each smaller file that it takes from the store.
 const LARGE_BYTES: u64 = 4 << 20;
-/// It verifies a larger one if the seal is older than this. Reading it takes as long as a short recording.
+/// It verifies a larger one if the seal is older than this. Reading it takes as long as a short recording. A replay
+/// always verifies it.
 const TRUSTED_FOR: Duration = Duration::from_hours(1);
 /// Under `--keep-failed`, a file stays this long after its last trace, because the next test will need it.
 const SPARED_FOR: Duration = Duration::from_mins(10);

@@ -29,6 +29,8 @@ const RECORDER: &str = "recorder.lock";
 const REQUEST: &str = "request";
 /// How often `relive save` looks for its cut, and tries to read the segments before it.
 const SAVE_POLL: Duration = Duration::from_millis(100);
+/// The limit on each of these. Without its cut, the ring is silently read as it is. If the segments keep changing, the
+/// command fails.
 const SAVE_ATTEMPTS: u32 = 50;
 
 /// A time at which the processes were asked for snapshots.

@@ -88,7 +88,8 @@ impl SavedFiles {
 
     /// The copy that a replay must use in place of `original`.
     pub fn replacement(&self, original: &Path, version: Version) -> Option<PathBuf> {
-        /// File times lag the clock by less than this.
+        /// File times lag the clock by less than this. A binary whose ctime precedes the recording by more is not
+        /// compared with its copy.
         const LAG_SECONDS: u64 = 1;
         let plain = self.unlabelled(original, version);
         if plain.is_file() {

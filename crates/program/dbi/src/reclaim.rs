@@ -18,8 +18,10 @@ use relive_sys::linux::clock::Deadline;
 use relive_sys::linux::syscall;
 use relive_sys::sync::lock::Guard;
 
-/// If some thread keeps the cache for this long, the cache stays full, and the host hears of untranslated code.
+/// If some thread keeps the cache for this long, the cache stays full, and the host hears of untranslated code. That
+/// ends a recording, and is reported. The limit also applies in a replay.
 const RELEASE_TIMEOUT_NS: u64 = 10_000_000_000;
+/// How often a waiting thread checks whether the others have left the cache.
 const RELEASE_POLL_MS: u32 = 1;
 
 pub(crate) type AroundWait = unsafe fn(*mut Area, &mut dyn FnMut());

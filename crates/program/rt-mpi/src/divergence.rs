@@ -78,7 +78,8 @@ pub(super) fn impossible(pc: usize, text: fmt::Arguments<'_>) -> ! {
 /// Ends a rank whose MPI library cannot be intercepted. Every rank has the same problem, so only rank 0 prints.
 #[cold]
 pub(super) fn give_up(text: fmt::Arguments<'_>) -> ! {
-    /// The MPI launcher kills all ranks when one exits, so the other ranks wait this long for rank 0 to print.
+    /// The MPI launcher kills all ranks when one exits, so the other ranks wait this long for rank 0 to print. Then
+    /// they exit with 125.
     const GRACE_MS: u32 = 2000;
     if control::control_block().rank.number.load(Ordering::Relaxed) == 0 {
         log::line(text);

@@ -19,6 +19,7 @@ use relive_trace::mpi::files::{HEAD_BYTES, Use, flag};
 const PATH_BYTES_MAX: usize = 1024;
 /// Files here differ in each run, or belong to packages.
 const IGNORED: [&[u8]; 5] = [b"/proc/", b"/sys/", b"/dev/", b"/usr/lib/", b"/lib/"];
+/// Converts the seconds of a file's time.
 const SECOND_NS: u64 = 1_000_000_000;
 
 /// The hashes of the uses that are listed. The list ends when this table is nearly full.

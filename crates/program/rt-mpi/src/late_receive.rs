@@ -18,7 +18,8 @@ use relive_mpi_table::{Class, Completion, Form, Scope};
 use relive_sys::interpose::stubs::Arguments;
 use relive_sys::sync::lock::Lock;
 
-/// A barrier that takes more milliseconds may be waiting for a send that needs the receive.
+/// A barrier that takes more milliseconds may be waiting for a send that needs the receive. So the receive is then
+/// posted.
 const BARRIER_ROUNDS: u32 = 50;
 /// The milliseconds in which later messages may arrive before the receive is posted.
 const ARRIVAL_ROUNDS: u32 = 10;

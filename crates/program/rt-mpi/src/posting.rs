@@ -63,6 +63,7 @@ fn record_event() {
 
 /// Waits until as many posts have been made as before this one in the recording.
 fn await_number(call: &Call<'_>) {
+    /// How often the waiting thread checks that the launcher is alive. The wait has no limit.
     const POLL_MS: u32 = 100;
     let wanted = |entry| if let Entry::Posted(number) = entry { Some(number) } else { None };
     // The recording has ended before this post.

@@ -92,8 +92,10 @@ fn mapping(stream: usize) -> Option<*mut u8> {
 
 /// Waits until the launcher has stored the hashes of the output so far. The MPI launcher is about to kill it.
 pub(crate) fn before_end_of_job() {
-    /// A launcher that is stopped must not keep the job from ending. Its earlier hashes then stay.
+    /// A launcher that is stopped must not keep the job from ending. After this many rounds its earlier hashes stay,
+    /// and the expiry is counted.
     const STORE_ROUNDS: u32 = 300;
+    /// The longest round, after which the rank checks that the launcher is alive.
     const ROUND_MS: u32 = 100;
     let state = &control::control_block().rank.output_hashes;
     // If this fails, nothing is kept or another thread has asked.

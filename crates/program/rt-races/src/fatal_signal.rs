@@ -13,7 +13,8 @@ use relive_sys::linux::{procfs, syscall};
 use relive_trace::control::timeout::Timeout;
 use relive_trace::control::turn;
 
-/// The interval at which the other threads are polled.
+/// The interval at which the other threads are polled. At either limit below the process dies, and their remaining work
+/// is not analysed. The analysis is incomplete if they have events left.
 const POLL_INTERVAL_MS: u32 = 2;
 /// Stop waiting after this many consecutive polls in which no thread completed an event, ended or ran. That is long
 /// enough for a busy machine to wake one of them.

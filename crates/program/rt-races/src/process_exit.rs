@@ -23,15 +23,18 @@ use relive_sys::sync::lock::Lock;
 use relive_trace::control::timeout::Timeout;
 
 /// A thread that uses this much CPU time without touching a new line is taken to be in a loop, and is no longer waited
-/// for. It may have left that loop in the recording, so the analysis is then incomplete.
+/// for. It may have left that loop in the recording, so the analysis is then incomplete, unless the thread is inside
+/// the OpenMP runtime.
 const LOOP_CPU_NS: u64 = 50_000_000;
-/// The polling interval and the maximum number of polls. After these two seconds, the logs are read as they are.
+/// The polling interval and the maximum number of polls. After these two seconds, the logs are read as they are, and
+/// the analysis is incomplete.
 const POLL_INTERVAL_MS: u32 = 5;
 const POLLS_MAX: u32 = 400;
 /// A thread counts as blocked once it has slept at so many polls in a row. A single one may find it waiting for a lock
 /// of the translator.
 const ASLEEP_POLLS: u32 = 3;
-/// How long to wait for other threads to leave the detector, where they never block. On expiry their logs are not read.
+/// How long to wait for other threads to leave the detector, where they never block. On expiry their logs are not read,
+/// and the analysis is incomplete.
 const ENTRY_LOCK_TIMEOUT_MS: u32 = 1000;
 
 /// The running threads of the process, tracked for the thread that ends it.

@@ -20,6 +20,7 @@ use std::time::Duration;
 use tonic::Status;
 use tonic::body::Body;
 
+/// The pause before a request whose server is not up is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Sends a request over the channel.

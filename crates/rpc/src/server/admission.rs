@@ -66,6 +66,7 @@ impl Entries {
         let Some(plan) = self.journal.and_then(|journal| journal.plan.as_ref()) else { return };
         for (name, recorded) in plan.admissions.iter().filter(|(name, _)| is_meant(name)) {
             while lock(&self.by_name).get(name).is_none_or(|entry| lock(&entry.state).served < recorded.len()) {
+                // The time between polls affects only speed.
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }

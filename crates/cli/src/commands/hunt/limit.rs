@@ -7,8 +7,10 @@ use rustix::process::Signal;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-/// The report may take this much longer than the hunt's time.
+/// The report may take this much longer than the hunt's time. Then its replays are killed, and it names the command for
+/// the rest.
 const REPORT_TIME: Duration = Duration::from_millis(2500);
+/// How often that limit is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The end of a hunt's time, with the share of `--why`.

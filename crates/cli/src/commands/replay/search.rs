@@ -13,6 +13,7 @@ use relive_trace::library::is_library;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+/// The limit on the search without `--time`. Its expiry is reported.
 const DEFAULT_TIME: Duration = Duration::from_mins(1);
 
 /// Searches the trace in `folder`. Returns whether it is solved now.

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 /// There is no checkpoint if no further process pauses for this long. One that computes beside the debugged one never does.
 const PAUSE_TIMEOUT: Duration = Duration::from_millis(100);
+/// How often the launcher checks whether a process has made its checkpoint.
 const ANSWER_POLL: Duration = Duration::from_micros(200);
 
 /// The id under which a process's parent knows it, and its present one.

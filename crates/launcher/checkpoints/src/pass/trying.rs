@@ -13,12 +13,14 @@ use rustix::thread::futex;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::time::{Duration, Instant};
 
-/// A process whose threads sleep for this long without a record is stuck.
+/// A process whose threads sleep for this long without a record is stuck. Its attempt has then failed, unless it has
+/// run all events of a recording that was cut short. Only the search's result is reported.
 const SLEEP_MAX: Duration = Duration::from_millis(150);
 /// A thread that polls is seen running now and then, so that takes only this much off the sleep.
 const RUNNING_CREDIT: Duration = Duration::from_micros(7500);
 /// A process is also stuck if it runs without a record for this many times the recording's duration, plus the margin.
 const SLOWDOWN_MAX: u32 = 25;
+/// The margin of that limit, for short recordings.
 const SLOWDOWN_MARGIN: Duration = Duration::from_secs(1);
 
 /// How a request of a search has ended.

@@ -6,6 +6,7 @@ use relive_trace::stalls::{Kind, Visit};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+/// The shortest sleep that a report names.
 const SLEEP_MIN_NS: u64 = 1_000_000;
 /// A runtime has waits up to this length for its own locks and its scheduler.
 const RUNTIME_WAIT_NS: u64 = 6_000_000;
@@ -47,8 +48,7 @@ fn resumed_ns(visits: &[Visit], stall: &Visit) -> u64 {
     next.map_or(stall.end_ns, |next| next.start_ns)
 }
 
-/// The time for which `stall` has held up its thread. If the thread went on late, that delay counts too, up to the length
-/// of the stall.
+/// How long `stall` has held up its thread. If the thread went on late, that counts too, up to the stall's length.
 fn held_up(visits: &[Visit], stall: &Visit) -> RangeInclusive<u64> {
     stall.start_ns..=resumed_ns(visits, stall).clamp(stall.end_ns, stall.end_ns + stall.length_ns())
 }

@@ -12,8 +12,8 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// New plans are drawn for this many trials, and for more as long as that takes little time.
 const TRIALS: Range<u64> = 40..200;
+/// New plans are drawn for the fewest [`TRIALS`], and for more in this time. Then the next explanation is tried.
 const LITTLE_TIME: Duration = Duration::from_secs(10);
 /// The generators have this many turns, and most of those are not for stalls.
 const TURNS: u32 = 4000;

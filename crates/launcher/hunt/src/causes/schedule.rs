@@ -25,9 +25,10 @@ const ATTEMPTS: usize = 3;
 /// So many random schedules are tried for another verdict, and more if a run of the hunt has had it.
 const RANDOM_RUNS: u64 = 24;
 const RANDOM_RUNS_IF_SEEN: u64 = 96;
-/// A thread is held back at up to so many places, each time for as long as a run takes, within these limits.
 const PLACES_MAX: usize = 12;
+/// A thread is held back at up to [`PLACES_MAX`] places, each time for as long as a run takes, plus this.
 const DELAY_MIN: Duration = Duration::from_millis(20);
+/// The most of the run's time that counts towards that delay.
 const DELAY_MAX: Duration = Duration::from_millis(200);
 
 /// The schedule that a failure needs.

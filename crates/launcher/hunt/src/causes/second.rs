@@ -14,9 +14,9 @@ use relive_trace::stalls::Action;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
-/// A run may reach the stall half of this too early or too late.
+/// The length of a trial's stall. A run may reach the stall half of this too early or too late.
 const STALL: Duration = Duration::from_millis(500);
-/// The time of a later stall varies too much.
+/// The latest stall in a trial. The time of a later one varies too much, so the next explanation is tried.
 const OFFSET_MAX: Duration = Duration::from_secs(2);
 
 /// The stall of the failed run in which a second has ended, and how long a run without stalls takes to get there.

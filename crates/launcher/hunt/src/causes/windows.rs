@@ -7,8 +7,7 @@ use crate::experiments::{Stop, Trial, Trials, Verdict};
 use relive_trace::script::{ThreadRun, Window};
 use std::rc::Rc;
 
-/// The most trials that remove windows, the most windows that are shrunk, and the most places in one at which a plain
-/// preemption is tried.
+/// The limits on trials that remove windows, on shrunk windows, and on places in one that get a plain preemption.
 const REMOVALS_MAX: u64 = 40;
 const WINDOWS_MAX: usize = 4;
 const PLACES_MAX: u64 = 8;

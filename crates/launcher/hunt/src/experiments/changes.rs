@@ -3,6 +3,7 @@
 use relive_trace::stalls::{Action, Change, Visit};
 use std::time::{Duration, SystemTime};
 
+/// The period of the wall clock's phase, and so the longest that a trial waits for its phase.
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 /// A stall or a variation that a run has had.

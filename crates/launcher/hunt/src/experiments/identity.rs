@@ -113,8 +113,7 @@ impl Identity {
         self.is_timeout() || self.failure == Some(Failure::Deadlock)
     }
 
-    /// The source lines of the first paragraph that names unusual ones, since the later ones may be the stacks of other
-    /// threads.
+    /// The source lines of the first paragraph that names unusual ones. Later ones may be the stacks of other threads.
     fn lines(&self, usual: &Usual) -> Option<BTreeSet<String>> {
         let mut lines = self.printed.split("\n\n").map(|paragraph| usual.lacks(source_lines(paragraph)));
         lines.find(|lines| !lines.is_empty())

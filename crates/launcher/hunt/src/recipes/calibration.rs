@@ -1,5 +1,4 @@
-//! Makes the recipe for an explained failure, and measures it while the failing build exists. That control gives a later
-//! pass its meaning.
+//! Makes the recipe for an explained failure, and measures it on the failing build, as the control for a later pass.
 
 use super::file::{Aim, Effect, HOLDS_MAX, Holds, PLACES_MAX, Place, Rate, Recipe, VERSION};
 use super::holds::{Holder, Schedule};
@@ -21,10 +20,11 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// The search for holds, and the measurement, make the first number of runs, and more while their time lasts.
 const SEARCH_RUNS: RangeInclusive<u32> = 24..=350;
+/// The search for holds makes the fewest [`SEARCH_RUNS`], and more in this time. If it finds none, that is reported.
 const SEARCH_TIME: Duration = Duration::from_secs(20);
 const MEASURED_RUNS: RangeInclusive<u32> = 4..=20;
+/// The measurement makes the fewest [`MEASURED_RUNS`], and more in this time. The reported rate rests on those.
 const MEASURING_TIME: Duration = Duration::from_millis(250);
 /// A recipe that has not worked by then gets up to this many runs, for [`SEARCH_TIME`].
 const MEASURED_RUNS_OF_RARE: u32 = 100;

@@ -17,8 +17,9 @@ const REQUIRED_WEIGHT: f64 = 6.0;
 const OTHER_WEIGHT: f64 = 1.5;
 /// Each run lists this many of the weightiest instructions, and the others in turns.
 const ALWAYS_LISTED: usize = 36;
-/// One hold in this many lasts for a short time, to outlast the system calls of the other threads. One more outlasts their sleeps.
+/// One hold in this many is short. One more outlasts the sleeps of the other threads.
 const HOLDS_PER_TIMED_HOLD: u32 = 10;
+/// The length of a short hold, which outlasts the system calls of the other threads.
 const SHORT_MS: u32 = 5;
 /// A preemption stands for the next call or access within this many bytes.
 const PREEMPTION_BYTES: u64 = 64;

@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 /// Each visit whose line is looked up costs a replay. The first few are looked up in any case.
 const LOOKUPS_MIN: usize = 4;
 const LOOKUPS_MAX: usize = 64;
-/// A replay of pytest takes seconds, and without the line no run can be aimed.
+/// After this time the place is reported as not found. A replay of pytest takes seconds, and aiming needs the line.
 const LOOKUP_TIME: Duration = Duration::from_mins(1);
-/// If the likeliest visit has another line, replays estimate those of this many, for at most this long.
 const SURVEYED_MAX: usize = 8192;
+/// If the likeliest visit has another line, replays estimate those of others for this long. The rest keep their rank.
 const SURVEY_TIME: Duration = Duration::from_mins(1);
 /// This many visits near one without a line are searched for one.
 const NEARBY_LOOKUPS: usize = 10;
@@ -107,8 +107,7 @@ impl<'a> Visits<'a> {
         })
     }
 
-    /// Names the visit that is `other` in another run of this build: its program, itself, and if it has no line, a
-    /// visit nearby that has.
+    /// Names `other`, of another run of this build: its program, itself, and without a line, a visit nearby with one.
     pub(super) fn name(&self, other: &Visit) -> Option<(String, NamedVisit, Option<NamedVisit>)> {
         let same = self.all.iter().filter(|it| it.visit.place == other.place);
         let own = same.min_by_key(|it| it.visit.number.abs_diff(other.number))?;

@@ -31,7 +31,7 @@ echo $$ >>"${0%/*}/list"
 const KEEPS_PROGRAM: &str = r#"mkdir "$notes/kept"; cp "$1" "$notes/kept""#;
 /// With an option that contains one of these, the go tool has a wrapper already, or works on the results.
 const GO_DOES_MORE: [&str; 6] = ["exec", "cover", "fuzz", "json", "profile", "trace"];
-/// The build may take this many times as long as a run.
+/// The build may take this many times as long as a run. After that the hunt silently records the whole command.
 const BUILD_FACTOR: u32 = 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

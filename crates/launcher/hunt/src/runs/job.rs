@@ -1,5 +1,4 @@
-//! One run of a hunt: a recording or a native run, then the user's check, then perhaps a race analysis. A child process does
-//! each stage.
+//! One run of a hunt: a recording or native run, the user's check, then perhaps a race analysis, each a child process.
 
 mod verdict;
 
@@ -33,7 +32,7 @@ use std::process::{Command, Stdio};
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// A run may start this much after its phase of the wall clock, so that several can start in one second.
+/// A run may start this much after its phase of the wall clock, so that several share a second. Later ones wait.
 const PHASE_TOLERANCE: Duration = Duration::from_millis(30);
 
 /// What the race detector looks for.

@@ -12,11 +12,11 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// A trial counts as hung after this many times the longest passing run, plus the margin. Many trials of a hang would
-/// otherwise take a minute each.
+/// A trial counts as hung after this many times the longest passing run, plus the margin, to spare a minute each.
 const TRIAL_FACTOR: u32 = 10;
 /// The same if the failure is no hang, so that a wrong guess only loses a trial.
 const TRIAL_FACTOR_WITHOUT_HANG: u32 = 4;
+/// The margin of both limits. Their expiry is silent, but the two final schedules are repeated before they are shown.
 const TRIAL_MARGIN: Duration = Duration::from_secs(2);
 /// The most trials that are kept although the search has not used them.
 const SPARE_MAX: usize = 16;

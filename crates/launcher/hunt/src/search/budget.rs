@@ -3,9 +3,10 @@
 use crate::HuntOptions;
 use std::time::{Duration, Instant};
 
-/// An analysis takes at least this many times as long as its run, and gets at most `FACTOR_MAX` times plus `EXTRA_MAX`.
 const FACTOR_MIN: u32 = 4;
 const FACTOR_MAX: u32 = 30;
+/// An analysis takes at least [`FACTOR_MIN`] times as long as its run, and gets at most [`FACTOR_MAX`] times plus this.
+/// One that exceeds its time silently gives later runs no racing accesses.
 const EXTRA_MAX: Duration = Duration::from_secs(5);
 /// The analyses get one part in this many of the hunt's time.
 const TIME_PARTS: u32 = 5;

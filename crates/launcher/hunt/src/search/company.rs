@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 /// A failure that comes in one of this many runs without company has not needed it.
 const RUNS_ALONE: u32 = 3;
-/// The other runs get at most this long to end, so that they can remove their files.
+/// Other runs are killed after at most this time to remove their files, or after `--timeout` if they share something.
 const ENDING_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Hunt<'_> {

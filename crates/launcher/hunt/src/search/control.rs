@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 const RUNS_PER_NATIVE_RUN: u64 = 4;
 /// So many runs miss a failure of every second one with a probability of under 1 %.
 const ENOUGH_NATIVE_RUNS: usize = 7;
-/// A run with less CPU time has cost no more than a busy machine delays any program.
+/// A run with less CPU time has cost no more than a busy machine delays any program. With more, reported trials decide.
 const COST_MIN: Duration = Duration::from_millis(100);
 /// A smaller slowdown is within what machines differ by.
 const SLOWDOWN_MIN: f64 = 1.5;

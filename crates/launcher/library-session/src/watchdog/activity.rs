@@ -8,13 +8,15 @@ use crate::family::Family;
 use relive_processes::sampler::Sampler;
 use std::time::{Duration, Instant};
 
-/// Added to the recorded duration to give the timeout of an idle replay.
+/// Added to the recorded duration to give the timeout of an idle replay. On expiry, recorded external signals are sent
+/// again. Without any, a divergence is reported if a thread waits for relive or the commands have ended.
+/// `--stall-timeout` replaces this timeout and that of a busy replay.
 const IDLE_MARGIN: Duration = Duration::from_secs(2);
 /// The longest sleep that the default timeout allows for.
 const SLEEP_MAX: Duration = Duration::from_mins(1);
 /// Replaces [`IDLE_MARGIN`] when the user starts other parts by hand on other hosts.
 const HOSTS_MARGIN: Duration = Duration::from_secs(30);
-/// The timeout of a replay that uses the CPU is this many times as long.
+/// The timeout of a replay that uses the CPU is this many times as long. It expires in the same way.
 const BUSY_FACTOR: u32 = 10;
 /// How often the CPU time is read while there is no event.
 const PERIOD: Duration = Duration::from_millis(200);

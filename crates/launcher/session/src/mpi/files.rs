@@ -182,6 +182,7 @@ impl UsedFiles {
             self.0.iter().filter(|(path, found)| is_created(found) && is_absent(path)).map(|(path, _)| path).collect();
         let inodes: Vec<u64> =
             self.0.keys().filter_map(|path| fs::symlink_metadata(path).ok()).map(|it| it.ino()).collect();
+        // A new file's time may lag behind the clock by this much.
         let started = SystemTime::now() - std::time::Duration::from_millis(20);
         let result = replay();
         // The job may have renamed an older file to such a name.

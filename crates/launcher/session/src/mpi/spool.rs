@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 /// How often a launcher looks whether its rank waits.
 const POLL: Duration = Duration::from_millis(10);
-/// For how long all ranks must wait for payloads before that counts as a deadlock.
+/// For how long all ranks must wait for payloads before that counts as a deadlock. It is reported, and ends the replay.
 const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The spool as one rank uses it. The others learn that this rank has ended when it is dropped.

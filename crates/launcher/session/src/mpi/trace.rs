@@ -317,7 +317,7 @@ impl JobTrace {
 
     /// How long the job ran.
     pub fn duration(&self) -> Duration {
-        /// If no end was recorded, the job may have run for a while after the last change of a file.
+        /// If no end was recorded, the job is assumed to have run this long after the last change of a file.
         const UNKNOWN_END_MS: u64 = 10_000;
         let changed = |rank| {
             let file = Series::Recorded.path(&job::rank_folder(&self.folder, rank), 0);

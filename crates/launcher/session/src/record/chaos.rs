@@ -14,6 +14,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+/// `--vary clock` sets the wall clock ahead by less than this, so that a day ends during the run.
 const DAY: Duration = Duration::from_hours(24);
 
 /// The strategies that successive seeds select for an MPI job, with their names.

@@ -25,7 +25,7 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, SeqCst};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long the remaining processes may take to exit after the first one. After that they are cut off.
+/// How long other processes may outlive the first one without `--wait`. Then they are cut off, which is reported.
 const EXIT_GRACE_PERIOD: Duration = Duration::from_millis(200);
 /// How often the launcher checks whether they have exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

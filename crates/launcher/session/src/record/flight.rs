@@ -21,7 +21,7 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// The usual time between two marks.
+/// The usual time between two marks. A quarter of `--keep-last` applies if that is less.
 pub const MARK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The settings of the flight recorder.

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 /// How often the launcher looks for a deadlock.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long every thread must wait in a process that handles signals, before the probe decides whether one may come.
+/// If none can, a deadlock is reported.
 const SIGNAL_GRACE: Duration = Duration::from_secs(1);
 /// The first probe comes after twice the time of the longest run that has passed, or else after this time.
 const FIRST_PROBE: Duration = Duration::from_millis(300);

@@ -22,7 +22,7 @@ const SAMPLES: u32 = 32;
 const BUSY_SHARE: u32 = 4;
 /// How the command ends if the program cannot go on.
 const IS_STUCK: Outcome = Outcome::Exited(66);
-/// The time that the command gets to remove its files.
+/// The time that the command gets to remove its files. It is then killed.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// Whether a thread under the scheduler is in `state`.

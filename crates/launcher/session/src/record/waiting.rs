@@ -145,6 +145,7 @@ impl<'a> Session<'a> {
         start: Instant,
         report: &mut dyn FnMut(Limit),
     ) {
+        /// How often the launcher checks whether the other processes have ended.
         const POLL: Duration = Duration::from_millis(20);
         let has_ended_all = |signal| self.ends_wait(signal) || first == Outcome::Killed(signal);
         if !self.waits_for_all || blocked.termination_signal().is_some_and(has_ended_all) {

@@ -47,7 +47,8 @@ pub enum Ending {
 }
 
 /// How long a program that was killed from outside in the recording may stay without progress after its last record.
-/// Then the replay ends, because further work may lie beyond the point at which it was killed.
+/// Then the replay ends, because further work may lie beyond the point at which it was killed. The same holds for a
+/// recording that was cut. This end is reported.
 const AFTER_KILL_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long the program may take to exit once all its events have run and no thread runs. Then the replay has diverged.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(900);
@@ -57,11 +58,11 @@ const TRANSLATED_SLOWDOWN: u32 = 8;
 const DETECTOR_SLOWDOWN: u32 = 25;
 /// What the watchdog adds if the accesses around a switch are reported. Their cost does not depend on the run's length.
 const INSPECTION_TIME: Duration = Duration::from_secs(30);
-/// How long the other threads may keep running after a divergence during race analysis, and at most the
-/// watchdog's time for user code. Then the replay is ended anyway.
+/// How long the other threads may keep running after a divergence during race analysis, and at most the watchdog's time
+/// for user code. Then the replay is ended anyway. Only the divergence is reported.
 const OTHER_THREADS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long processes may take to write out their race results before they are killed. This is longer than they wait
-/// for their own threads.
+/// for their own threads. Unless the replay has diverged, the analysis is then incomplete.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which the other threads are polled, and how many polls in a row must find none running.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -349,6 +350,7 @@ impl Run<'_> {
         let here = || Some(Ending::RecordingEnds(self.recorded()));
         match verdict {
             Verdict::AtEnd | Verdict::Stuck(_) if let Some(report) = self.missing_crash() => Some(diverged(report)),
+            // A recorded crash gets this long after the last record. Then it may be reported as missing.
             Verdict::Going if complete && still < watch.user_code_timeout() * 2 && self.awaits_crash() => None,
             Verdict::Going if complete && self.is_cut() && self.awaits_crash() => self.missing_crash().map(diverged),
             Verdict::AtEnd if self.cut_short() => here(),

@@ -18,11 +18,13 @@ use std::time::{Duration, Instant};
 
 /// How often a rank looks at the others while the job ends.
 pub(super) const POLL: Duration = Duration::from_millis(10);
-/// A rank publishes that it is waiting after this long without progress.
+/// A rank publishes that it waits after this long without progress. If all wait, one may enter its failing call.
 const WAITING_THRESHOLD: Duration = Duration::from_millis(500);
-/// After its last recorded call, a rank that is idle for this long has reached its end.
+/// After its last recorded call, a rank that is idle for this long has reached its end. In a failed job the replay then
+/// reports that the recording ends there.
 const END_IDLE_TIME: Duration = Duration::from_millis(200);
-/// The least time for which all ranks must wait before that counts as a deadlock.
+/// The least time for which all ranks must wait before that is reported as a deadlock. Twice the job's duration is
+/// added, scaled by the ranks per CPU.
 const DEADLOCK_MIN: Duration = Duration::from_secs(3);
 /// The upper bound on the deadlock timeout if all ranks wait only for messages. It is added to the timeout if a rank is
 /// starting up, running user code, or has no visible status.

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 /// A shorter replay shows nothing.
 const FIRST_DRAWING: Duration = Duration::from_secs(2);
+/// The time between two drawings of the progress.
 const DRAWING_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Replayer {

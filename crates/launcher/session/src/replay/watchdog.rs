@@ -3,7 +3,7 @@
 //! The launcher polls it a few times a second. It declares a replay stuck only on evidence that machine load cannot
 //! produce: no event has completed for a while, and every thread that is not waiting for its turn has either used more
 //! CPU time since then than the whole recording took, or slept throughout. A runnable thread that merely gets no CPU is
-//! never declared stuck.
+//! never declared stuck. A stuck replay is reported as a divergence, or as the end of a recording that was cut short.
 
 mod kernel;
 mod locked_out;
@@ -22,17 +22,22 @@ pub const TICK: Duration = Duration::from_millis(100);
 const WAITING_MAX: Duration = Duration::from_millis(300);
 /// The same timeout for when a thread is in a blocking call, from which the kernel may still wake it.
 const BLOCKED_MAX: Duration = Duration::from_millis(700);
-/// How long a thread whose turn has come may take to wake. Covers the runtime's timeout for lost wake-ups.
+/// How long a thread whose turn has come may take to wake. Covers the runtime's timeout for lost wake-ups. After that
+/// the thread no longer prevents a verdict. In a race analysis this also bounds a sleep on a private futex while all
+/// other threads wait.
 const WAKING_MAX: Duration = Duration::from_millis(1700);
-/// The shortest time outside recorded operations after which a thread is declared stuck.
+/// The shortest time outside recorded operations after which a thread is declared stuck. The *user code timeout* is
+/// twice the recorded duration, and at least this. It bounds a sleep on a futex, and 90 % of it bounds CPU time.
 const OUTSIDE_MIN: Duration = Duration::from_millis(900);
 /// How long no thread may run after the last event before the replay counts as at its end.
 const END_IDLE_TIME: Duration = Duration::from_millis(150);
 /// How long a new thread may take to publish its ID. After that the watchdog stops waiting for it.
 const THREAD_START_MAX: Duration = Duration::from_secs(10);
-/// The shortest sleep in a system call other than `futex` after which a thread is declared stuck.
+/// The shortest sleep in a system call other than `futex` after which a thread is declared stuck. Twice the user code
+/// timeout applies if that is longer. A read from a terminal is unbounded.
 const SYSCALL_SLEEP_MIN: Duration = Duration::from_millis(1700);
-/// The lower bound on how long a thread may wait for child processes when none of them is recorded.
+/// The lower bound on how long a thread may wait for child processes when none of them is recorded. Twice the user code
+/// timeout applies if that is longer. Then the thread is declared stuck.
 const CHILDREN_MIN: Duration = Duration::from_secs(10);
 /// How many polls it takes to classify a thread as sleep-polling.
 const SLEEP_POLL_SAMPLES: u32 = 10;
@@ -40,7 +45,8 @@ const SLEEP_POLL_SAMPLES: u32 = 10;
 const SLEEP_POLL_FACTOR: u32 = 2;
 /// The factor on the user code timeout while a breakpoint searches for an asynchronous signal's point.
 const BREAKPOINT_FACTOR: u32 = 60;
-/// The factor on the user code timeout while the race detector works for a thread.
+/// The factor on the user code timeout while the race detector works for a thread. Further CPU time between two events
+/// counts as spinning.
 const DETECTOR_FACTOR: u32 = 20;
 /// The extra time allowed for each byte that the race detector watches.
 const DETECTOR_TIME_PER_BYTE: Duration = Duration::from_micros(20);

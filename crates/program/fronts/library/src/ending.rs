@@ -16,9 +16,11 @@ use relive_sys::linux::syscall::{self, number};
 use relive_tape::control::slot;
 use relive_tape::header::{Ending, Kind};
 
-/// The time for other threads to leave their last access, and for a processor to flush its last replies.
+/// The time for other threads to leave their last access, and for a processor to flush its last replies. Then the
+/// process ends. If events remain, a divergence is reported.
 const GRACE_MS: u32 = 100;
 /// How long a catchable signal waits for a process that makes no progress. Its handler may cause the remaining events.
+/// Then the signal is sent. If events still remain, a divergence is reported.
 const CATCHABLE_MS: u32 = 1000;
 
 const SIGKILL: c_int = constants::SIGKILL as c_int;

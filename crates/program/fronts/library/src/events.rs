@@ -158,6 +158,7 @@ fn past_the_end(thread: &Thread) -> ! {
         _ => process.waiting(format_args!("thread {name} has an event, but had none in the recording")),
     };
     loop {
+        // The wait has no limit: the watchdog reports it and ends the replay.
         control.pause(200);
     }
 }

@@ -216,6 +216,7 @@ fn await_debugger(control: Control) {
         unsafe { syscall6(number::PRCTL, PR_SET_PTRACER, control.launcher() as usize, 0, 0, 0, 0) };
     }
     while is_paused() {
+        // The wait for gdb to attach has no limit.
         control.pause(5);
     }
 }

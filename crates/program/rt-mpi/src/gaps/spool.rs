@@ -28,7 +28,7 @@ const HEAD_BYTES: u64 = 16;
 const BACKLOG_BYTES: u64 = 8 << 20;
 /// A receiver tells the sender, and frees space, whenever it has got this much further.
 const SWEEP_BYTES: u64 = 1 << 20;
-/// A bell does not ring on another host.
+/// How often a rank that waits for the spool looks again. A bell does not ring on another host.
 const POLL_MS: u32 = 5;
 
 fn shared() -> &'static Spool {

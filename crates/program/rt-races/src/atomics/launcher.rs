@@ -38,6 +38,7 @@ fn send(query: &[u8]) -> Option<u32> {
 }
 
 fn receive(socket: u32) -> Vec<u8> {
+    /// How often the waiting thread shows progress to the watchdog. The wait has no limit.
     const POLL_INTERVAL_MS: u32 = 20;
     let mut answer = Vec::new();
     let mut buffer = [0; 512];

@@ -19,7 +19,7 @@ use relive_trace::control::timeout::Timeout;
 /// The CPU time given to the stuck thread, which is enough for many iterations of its loop.
 const SPIN_CPU_NS: u64 = 20_000_000;
 /// The polling interval and the maximum number of polls while waiting for that CPU time. On expiry the logs are read as
-/// they are.
+/// they are, and the analysis is incomplete.
 const POLL_INTERVAL_MS: u32 = 5;
 const POLLS_MAX: u32 = 200;
 /// A thread that only spins reads at most this many lines.

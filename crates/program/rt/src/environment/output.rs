@@ -220,6 +220,7 @@ unsafe fn each_iovec(entries: *const Iovec, count: usize, mut left: usize, visit
 /// Writes `bytes` to the launcher's descriptor. If that fails, because the reader is gone or the disk is full, notifies
 /// the launcher, which ends the replay.
 fn write_all(fd: u32, mut bytes: &[u8]) {
+    /// The pause before a write to a full non-blocking output is tried again.
     const PAUSE_MS: u32 = 1;
     const STANDARD_ERROR: u32 = 2;
     // Race analysis echoes nothing: the user saw the program's output during recording.

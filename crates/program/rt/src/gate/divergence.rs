@@ -14,7 +14,8 @@ use relive_sys::linux::syscall;
 use relive_trace::control::timeout::Timeout;
 use relive_trace::control::{Divergence, cause, claim};
 
-/// How many times [`diverge_nonfatal`] waits 20 ms for the launcher: one second in all. Then the replay continues.
+/// How many times [`diverge_nonfatal`] waits 20 ms for the launcher: one second in all. Then the replay continues, and
+/// the expiry is counted.
 const REPORT_POLLS_MAX: u32 = 50;
 
 /// The details of a divergence, for the launcher's report.
@@ -67,6 +68,7 @@ pub(crate) fn diverge_nonfatal(info: DivergenceInfo) {
         return;
     }
     for _ in 0..REPORT_POLLS_MAX {
+        // The launcher changes the word once it has described the divergence.
         syscall::futex_wait(&session.nonfatal.claimed, claim::COMPLETE, Some(20));
         if session.nonfatal.claimed.load(Ordering::Acquire) != claim::COMPLETE {
             return;

@@ -77,7 +77,8 @@ pub fn ended() {
 /// Like [`wait_for_all`], but also gives another thread time for its recorded crash. Without the environment the runtime
 /// does not see `exit_group`, and the crash may need what this thread does before that call. So the wait is bounded.
 fn wait_before_exit() {
-    /// After this time the thread goes on with its exit.
+    /// How long an exiting thread waits for the recorded crash of another, without the environment. After this time it
+    /// goes on with its exit, and the expiry is counted.
     const CRASH_WAIT_MS: u32 = 2000;
     wait_for_all();
     if !control::has_environment() && is_overtaken_by_signal() {

@@ -37,6 +37,7 @@ use relive_trace::control::debugger::{
 
 /// A running process looks at [`Link::interrupt`] at least once in this many ticks.
 const POLL_TICKS: u64 = 1 << 18;
+/// How often a halted thread checks that the launcher is alive.
 const LAUNCHER_POLL_MS: u32 = 200;
 
 /// The runner's counter, or null if this process is not debugged.
@@ -225,6 +226,7 @@ pub(super) fn thread_ends(progress: &Progress) {
 
 /// Blocks a thread whose recording has ended until the process ends.
 pub(crate) fn hold(slot: &TurnSlot) -> ! {
+    /// How often the parked thread wakes to check on the server.
     const POLL_NS: u64 = 20_000_000;
     while control::has_gdb_server() {
         let seen = checkpoint::PARKED_BELL.load(Acquire);
@@ -345,8 +347,7 @@ fn divert(runner: &Progress, context: &mut Context, diverted: Context) -> Pace {
     plan(runner)
 }
 
-/// Called before the scheduler switches threads at a stop. The thread later continues without a tick, so the clock
-/// needs another reason to advance.
+/// Called before a thread switch at a stop. The thread resumes without a tick, so the clock must advance another way.
 pub(super) fn preempts(thread: &Thread, context: &Context) {
     static OUTSIDE_RUNTIME: u64 = 0;
     if runner().is_some() {

@@ -26,7 +26,7 @@ use relive_trace::control::scheduler::Member;
 use relive_trace::schedule::{Entry, Wake};
 use relive_trace::script::source;
 
-/// In a trial, a wait that another thread is to end lasts this much longer than its limit.
+/// In a trial, a wait that another thread is to end lasts this much longer than its limit. Then it expires silently.
 const WAKER_PATIENCE_NS: u64 = 200_000_000;
 const COMMAND: usize = 0x7F;
 /// The commands with priority inheritance that may block.

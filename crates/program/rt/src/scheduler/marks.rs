@@ -19,7 +19,8 @@ use relive_trace::control::flight::{Flight, START_TIME};
 use relive_trace::saved_process::Progress;
 use relive_trace::schedule::{Entry, Mark};
 
-/// A process waits at most this long after its last mark for a moment at which it can take a snapshot. Then the cut fails.
+/// A process waits at most this long after its last mark for a moment at which it can take a snapshot. Then the cut
+/// fails, and the ring keeps the older one. Only several failures in a row are reported.
 const POSTPONEMENT_MAX_US: u64 = 300_000;
 /// A replay makes a few switches at a stop that the recording has made inside a call, and its clock counts those too.
 const CLOCK_MARGIN: u64 = 16;

@@ -35,6 +35,7 @@ fn set_parent_death_signal(signal: u32) {
 /// Called in a child that shares its parent's memory, before its first instruction. The child of `vfork` or `posix_spawn`
 /// runs on the state of its suspended parent, so it can end that thread's run. Meanwhile it holds copies of all descriptors.
 pub(super) fn delay_exec() {
+    /// The shortest delay of the child before its `execve`. The longest is 16 times this.
     const DELAY_US_MIN: u64 = 1000;
     if !policy::has_option(option::DELAYS_EXEC) || follows_schedule() {
         return;

@@ -29,6 +29,7 @@ use relive_trace::schedule::{ENTRY_BYTES_MAX, Entries, Entry, Wake};
 
 /// How often a waiting thread checks that the launcher, and the holder of the shared turn, are alive.
 const POLL_NS: u64 = 20_000_000;
+/// The same in a process that shares no memory, where only the launcher can have died.
 const LAUNCHER_POLL_NS: u64 = 1_000_000_000;
 /// A thread on its way to a recorded position tells the watchdog so after this many ticks.
 const PROGRESS_TICKS: u64 = 1 << 20;

@@ -17,7 +17,8 @@ use relive_sys::linux::{clock, syscall};
 use relive_trace::control::scheduler::{Member, strategy};
 use relive_trace::script::{Preemption, ScriptFile, ThreadRun, Window};
 
-/// How much longer than twice its logged wait the other threads wait for a thread whose run it is.
+/// How much longer than twice its logged wait the other threads wait for a thread whose run it is. Then the next thread
+/// runs, and the log has that order.
 const PATIENCE_NS: u64 = 50_000_000;
 const SITES: usize = 1 << 20;
 

@@ -15,6 +15,7 @@ use relive_sys::linux::{procfs, syscall};
 use relive_trace::control::timeout::Timeout;
 
 /// How long the target may take. A thread in `vfork` or in a slow device stops only later, and the sender then goes on.
+/// The target may then stop during a run, so the expiry is counted.
 const STOP_TIMEOUT_NS: u64 = 1_000_000_000;
 
 /// Makes a `kill` that sends `SIGSTOP` to one other process, and returns its result. Returns `None` for any other `kill`.

@@ -327,7 +327,9 @@ pub fn is_over() -> bool {
 /// Takes a free process slot. If there is none, retries for 5 s: dead processes and images replaced by `execve` keep
 /// their slots until the launcher notices.
 fn free_slot(slots: &[ProcessSlot]) -> Option<usize> {
+    /// The pause between two tries.
     const PAUSE_MS: u32 = 20;
+    /// After the last try a new process runs unrecorded, and is reported as lost.
     const TRIES: u32 = 250;
     let take = |s: &ProcessSlot| s.state.compare_exchange(0, IN_USE, Ordering::AcqRel, Ordering::Relaxed).is_ok();
     let never = AtomicU32::new(0);

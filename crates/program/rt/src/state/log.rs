@@ -95,6 +95,7 @@ pub fn fail(text: fmt::Arguments<'_>) -> ! {
 pub fn hold() -> ! {
     static NEVER: AtomicU32 = AtomicU32::new(0);
     loop {
+        // The thread wakes only to check that the launcher is alive.
         syscall::futex_wait(&NEVER, 0, Some(1000));
         exit_if_orphaned();
     }
@@ -105,6 +106,7 @@ pub fn hold() -> ! {
 pub fn hold_unknown() -> ! {
     static NEVER: AtomicU32 = AtomicU32::new(0);
     loop {
+        // The period bounds how long the process outlives the launcher.
         syscall::futex_wait(&NEVER, 0, Some(20));
         exit_if_orphaned();
     }

@@ -9,6 +9,7 @@ use relive_sys::linux::clock::{monotonic_ns, thread_cpu_ns};
 const SAMPLE: u64 = 64;
 /// Yields are slow if the thread gets less than [`CPU_MIN_NS`] in this time.
 const PERIOD_NS: u64 = 250_000_000;
+/// With less CPU time in a period, most further yields are silently skipped.
 const CPU_MIN_NS: u64 = PERIOD_NS / 10;
 /// Once yields are slow, one in this many is made.
 const SKIP_PERIOD: u64 = 65_536;

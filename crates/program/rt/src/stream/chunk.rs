@@ -339,8 +339,10 @@ pub fn note_fatal_signal(fatal: FatalSignal, state: &fatal::CrashState) {
 
 /// Asks the launcher to reserve `end` bytes of this process's file and waits for the answer.
 fn reserve(end: u64) -> Result<u64, u32> {
+    /// How often the waiting thread checks that the launcher is alive.
     const LAUNCHER_POLL_MS: u32 = 200;
-    /// Under `--keep-last`, a gap begins when the launcher has not answered for this long.
+    /// Under `--keep-last`, a gap begins when the launcher has not answered for this long. The process goes on
+    /// unrecorded until its next snapshot, and the gap is reported.
     const STALL_TIMEOUT_MS: u32 = 5000;
     let control = control::control_block();
     let slot = control::process_slot();

@@ -12,7 +12,8 @@ use core::sync::atomic::Ordering::{Relaxed, SeqCst};
 use relive_dbi::Context;
 use relive_trace::control::flight::Handling;
 
-/// A runtime such as Go's leaves the handler before it reports the crash. A later failure is taken to have another cause.
+/// A runtime such as Go's leaves the handler before it reports the crash. A failure that comes later than this is taken
+/// to have another cause, and does not save the ring.
 const AFTERMATH_US: u64 = 5_000_000;
 
 /// The last [`Handling`] of this process or of an ancestor.

@@ -13,6 +13,7 @@ use relive_sys::linux::constants::{MAP_ANONYMOUS, P_PID, PAGE, WEXITED};
 use relive_sys::linux::syscall::number::WAITID;
 use relive_sys::linux::syscall::{self, syscall6};
 
+/// How often a suspended parent checks on a child that does not share its memory.
 const POLL_US: u64 = 1000;
 
 /// Whether this process's parent is suspended, and in a recording the word that lets it go on.

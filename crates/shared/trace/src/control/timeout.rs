@@ -1,4 +1,4 @@
-//! Counts the waits inside the program that ended by a timeout. `docs/internals/timeouts.md` has their lengths.
+//! Counts the waits inside the program that ended by a timeout. `docs/internals/timeouts.md` has the rules.
 
 use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
 

@@ -45,8 +45,7 @@ pub(super) fn in_turn(invocations: &[Invocation]) -> Option<InTurn> {
     let mut carried: BTreeSet<(&OsString, &OsString)> = invocations.iter().flat_map(|it| &it.variables).collect();
     carried.retain(|(name, _)| !variables.contains_key(*name));
 
-    // The script puts the values of the carriers before its arguments. It refers to each word by its position, so none
-    // needs quotes.
+    // The script puts the carriers' values before its arguments. It names each word by position, so none needs quotes.
     let mut arguments: Vec<OsString> = Vec::new();
     let mut refer_to = |word: &OsStr| {
         arguments.push(word.to_owned());

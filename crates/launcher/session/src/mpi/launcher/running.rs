@@ -11,8 +11,9 @@ use std::io::{self, Read, Seek};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// How long a launcher or a rank may take to end after `SIGTERM`. Then it is killed.
+/// How long a launcher or a rank may take to end after `SIGTERM`. Then it is killed. Only the trace shows that.
 const TERMINATION_TIME: Duration = Duration::from_secs(5);
+/// How often relive checks whether they have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) fn run(command: &mut Command, output: Output, mut timeout: Option<Duration>) -> io::Result<Ran> {

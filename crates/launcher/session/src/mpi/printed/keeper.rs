@@ -11,7 +11,8 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// The shortest time between two stores that the rank has not asked for.
+/// The shortest time between two stores that the rank has not asked for. If the recorder is killed, a replay silently
+/// does not compare the lines after the last store.
 const PERIOD: Duration = Duration::from_secs(1);
 /// Each store hashes all output again, so the next one comes this many times its duration later.
 const REST_FACTOR: u32 = 50;

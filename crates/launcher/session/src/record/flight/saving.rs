@@ -16,11 +16,12 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// If the program ends or a signal ends the deadlock within this time, nothing more needs saving.
+/// If the program ends or a signal ends the deadlock within this time, nothing more needs saving. Otherwise the ring is
+/// saved beside the trace, which is reported.
 const SAVE_DELAY: Duration = Duration::from_secs(1);
 /// A worker that crashes again and again must not fill the disk.
 const SAVES_MAX: usize = 8;
-/// The ring grows while a process handles a crash signal. After this time it is saved, and turns again.
+/// The ring grows while a process handles a crash signal. After this time it is saved with a notice, and turns again.
 const HANDLER_TIMEOUT_US: u64 = 60_000_000;
 
 /// Creates the folder `TRACE.N` with the smallest free number.

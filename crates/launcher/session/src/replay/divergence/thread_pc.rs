@@ -7,7 +7,8 @@ use relive_processes::procfs::{system_call, thread_state};
 use relive_processes::syscalls::position_of_running;
 use std::time::{Duration, Instant};
 
-/// How long a thread may take to go to sleep after it has reported a divergence.
+/// How long a thread may take to go to sleep after it has reported a divergence. After that the report may silently
+/// lack the source line.
 const SLEEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Like [`thread`], for a thread that has reported a divergence and is about to sleep.

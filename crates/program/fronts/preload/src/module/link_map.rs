@@ -40,7 +40,8 @@ pub(super) fn look_up() {
 
 /// The link map and the addresses of the module that holds `address`.
 pub(super) fn find(address: usize) -> Option<(LinkMap, Range<usize>)> {
-    /// Maximum number of attempts. A list that changes during all of them is considered corrupt.
+    /// Maximum number of attempts. A list that changes during all of them is considered corrupt. The address then
+    /// belongs to no module, and the expiry is counted.
     const WALKS_MAX: usize = 100;
     // SAFETY: the loader's `_r_debug`; the program, its link map and its program headers stay for the life of the
     // process.

@@ -25,7 +25,8 @@ const MAPPED_BYTES_MIN: u64 = 64 << 10;
 const PARTS: u64 = 4;
 /// A file of at most this size that no longer changes is saved however little of it is mapped.
 const SMALL_FILE_BYTES: u64 = 64 << 20;
-/// For this long after a change, a write through a mapping may change a file again and leave its times as they are.
+/// For this long after a change, a write through a mapping may change a file again and leave its times as they are. The
+/// copy of an older file is used without a comparison.
 const UNSETTLED_SECONDS: u64 = 60;
 
 fn name([key, version @ ..]: Reference) -> Name {

@@ -87,8 +87,9 @@ pub(super) fn leave(number: u64) {
 
 #[inline(never)]
 fn wait_for(control: &Control, number: u64) {
-    /// The missing number is skipped after this many consecutive polls without progress.
+    /// The missing number is skipped after this many consecutive polls without progress. The expiry is counted.
     const STALLED_POLLS_MAX: u32 = 10;
+    /// The time between two polls.
     const POLL_MS: u32 = 5;
     if control.echoed.load(Ordering::SeqCst) >= number {
         return;

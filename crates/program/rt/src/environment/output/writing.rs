@@ -89,7 +89,11 @@ struct HolderWait {
 impl HolderWait {
     /// Whether to stop waiting for `holder`, which is writing to `fd`. If not, sleeps briefly first.
     fn should_give_up(&mut self, holder: u32, fd: u32) -> bool {
+        /// The pause between two polls. If either limit on them is reached, the write is made without the lock, and a
+        /// replay may echo the two writes in another order. The expiry is counted.
         const POLL_MS: u32 = 1;
+        /// The wait for room in a full output. Then a blocking descriptor waits again. A non-blocking one is written
+        /// without the lock, which is counted.
         const WRITABLE_WAIT_MS: u32 = 20;
         /// The limit on polls that find the holder blocked on something other than a full output.
         const BLOCKED_POLLS_MAX: u32 = 20;

@@ -22,6 +22,7 @@ use relive_trace::layout::fatal::{FatalSignal, is_crash_signal};
 use relive_trace::layout::{self, NONE};
 use relive_trace::plan::role;
 
+/// The time between two polls of a child.
 const PAUSE_MS: u32 = 1;
 const CLD_STOPPED: u32 = 5;
 const CLD_CONTINUED: u32 = 6;
@@ -127,7 +128,7 @@ fn decode_status(status: u32) -> Change {
 
 fn reap(recorded: u32, change: Change, keeps: usize) {
     /// How long the child may take to report its races before it is killed. This is longer than the child waits for its
-    /// threads.
+    /// threads. On expiry its unwritten races are lost, and the analysis is incomplete.
     const RACE_REPORT_TIMEOUT_MS: u32 = 10_000;
     let Some(live_pid) = live_pid(recorded).filter(|&pid| pid != control::pid()) else { return };
     if change == Change::Other {

@@ -131,6 +131,7 @@ pub fn begin() {
     let word = &control::control_block().debugger;
     let _ = word.compare_exchange(debugger::NONE, debugger::WANTED, Ordering::AcqRel, Ordering::Relaxed);
     while word.load(Ordering::Acquire) == debugger::WANTED {
+        // The wait for gdb has no limit. The thread wakes only to check that the launcher is alive.
         syscall::futex_wait(word, debugger::WANTED, Some(200));
         log::exit_if_orphaned();
     }

@@ -199,6 +199,7 @@ pub const fn is_sleep(number: usize) -> bool {
 pub fn sleep(number: usize) -> bool {
     /// The number of consecutive sleeps that never pause.
     const FREE_SLEEPS: u32 = 4;
+    /// The length of each further sleep beyond the recorded number.
     const PAUSE_MS: u32 = 1;
     if replaying_thread().replay.is_serial.get() {
         return false;

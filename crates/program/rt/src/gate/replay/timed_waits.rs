@@ -319,6 +319,7 @@ impl Replay {
         /// A spinning thread polls often, so the first `YIELDS` repetitions of a clock read only yield. After 2000
         /// further repetitions of 1 ms without progress of any thread, the thread counts as diverged.
         const YIELDS: u32 = 1000;
+        /// The limit on repetitions of a clock read or timed-out poll that the trace lacks. The divergence is reported.
         const REPEATS_MAX: u32 = YIELDS + 2000;
         let at_end = self.values.position().is_none() && self.events.get() == self.total.get();
         let is_next =
@@ -336,6 +337,7 @@ impl Replay {
         if self.polling.times.get() < YIELDS && syscalls::reads_clock(number) {
             syscall::sched_yield();
         } else {
+            // `REPEATS_MAX` limits the number of these sleeps.
             syscall::futex_wait(&AtomicU32::new(0), 0, Some(1));
         }
         true

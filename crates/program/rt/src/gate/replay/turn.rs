@@ -35,6 +35,7 @@ const PAUSES_PER_POLL: u32 = 8;
 const ROUNDS: u32 = 1000;
 /// The rounds of a thread whose last sleep took longer than [`LONG_SLEEP_NS`]. Its spin would keep a core from others.
 const SHORT_ROUNDS: u32 = 30;
+/// After a longer sleep, the thread's next spin has only [`SHORT_ROUNDS`].
 const LONG_SLEEP_NS: u64 = 300_000;
 /// The first rounds, which every waiter spins. Under oversubscription ([`oversubscribed`]) they may be the only ones.
 const FIRST_ROUNDS: u32 = 4;
@@ -235,6 +236,8 @@ pub fn wait_for_openmp(own: &TurnSlot, other: u32, position: u64) {
 /// Waits about 200 ms at most for the turn of thread `index` at `time`. Returns whether the turn came.
 pub(crate) fn comes_soon(index: u32, time: u64) -> bool {
     const YIELDS: u32 = 1000;
+    /// The sleeps of 1 ms after the yields. Then the thread creation that waits here runs early, and the thread's later
+    /// creations do not wait. The expiry is counted.
     const SLEEPS: u32 = 180;
     let never = AtomicU32::new(0);
     for round in 0..YIELDS + SLEEPS {

@@ -24,10 +24,12 @@ use relive_sys::linux::{clock, syscall_dispatch};
 use relive_sys::sync::lock::Lock;
 use relive_trace::control::debugger::NO_COPY;
 
-/// The runner gives up once no further thread has suspended itself for this long.
+/// The runner gives up once no further thread has suspended itself for this long, or for a twentieth of it in another
+/// process than the debugged one. There is then silently no checkpoint.
 const GATHER_TIMEOUT_NS: u64 = 1_000_000_000;
 /// Set in [`SUSPENDED`] by a thread that cannot be copied.
 const REFUSED: u32 = 1 << 31;
+/// How often a checkpoint or a paused process checks that the launcher is alive.
 const LAUNCHER_POLL_MS: u32 = 500;
 
 /// A suspended thread. The record lies on that thread's stack.

@@ -11,7 +11,8 @@ use relive_sys::linux::constants::futex::{OWNER_DIED, WAITERS, WAKE};
 use relive_sys::linux::{clock, syscall, thread_copy};
 use relive_trace::control::debugger::FIRST_FIXED_TID;
 
-/// A new thread may need a lock that its creator holds before it gets to rest.
+/// A new thread may need a lock that its creator holds before it gets to rest. So after this time the server silently
+/// goes on, while that thread may still change memory.
 const START_TIMEOUT_NS: u64 = 1_000_000_000;
 
 /// The id for the thread that is being created, until that thread waits for its first run.

@@ -51,7 +51,9 @@ fn launcher_is_recording() -> bool {
 /// Waits for changes of `state` until `condition` holds. Returns `false` after 60 s at most, or if the launcher is
 /// gone. Reading a large program's debug information takes seconds.
 fn wait_until(state: &AtomicU32, condition: impl Fn() -> bool) -> bool {
+    /// After this many rounds the binary's declared accesses stay unordered. The expiry is counted.
     const ROUNDS: u32 = 600;
+    /// The longest round. A wake-up also uses one.
     const ROUND_MS: u32 = 100;
     for _ in 0..ROUNDS {
         let now = state.load(Ordering::Acquire);

@@ -139,6 +139,7 @@ pub(crate) fn before_unlocated_crash(thread: &Thread) {
     /// If the awaited thread does not run for this long, it is assumed to wait for this one, and the wait ends.
     const IDLE_MAX_MS: u32 = 100;
     /// The wait also ends after this long without progress: the others may spin on a variable that this thread sets.
+    /// Either expiry is counted.
     const WAIT_MAX_MS: u32 = 2000;
     let plan = control::plan();
     if plan.process(control::process()).unlocated_crash().is_none() || plan.thread(thread.index.get()).finished != 0 {

@@ -12,7 +12,8 @@ use relive_sys::linux::signal::{Info, Timer};
 use relive_sys::linux::syscall;
 use relive_trace::control::timeout::Timeout;
 
-/// How long a dying process waits for a write. After that the process dies without the write's record.
+/// How long a dying process waits for a write. After that the process dies without the write's record. The expiry is
+/// counted.
 const TIMEOUT_MS: u32 = 250;
 
 /// The number of writes whose records are not complete.
@@ -98,6 +99,7 @@ pub(super) fn claim_end() -> bool {
 /// Waits for another thread to end the process. Returns only if the signal did not kill, because the program changed
 /// its action in the meantime.
 fn wait_for_death() {
+    /// After this many times `TIMEOUT_MS` the thread assumes that the signal did not kill. The expiry is counted.
     const PERIODS: u32 = 8;
     if !crate::scheduler::direct::let_others_run(u64::from(PERIODS * TIMEOUT_MS) * 1000) {
         let never = AtomicU32::new(0);

@@ -83,6 +83,7 @@ impl SpinWatch {
     /// Polls a thread that has returned from a timed wait. If it has used 20 ms of CPU time without reaching its next
     /// event, it may be spinning on one of the threads that wait for it, so those threads are released.
     pub(super) fn poll(self, slot: &TurnSlot, cpu_ns: impl FnOnce() -> u64) -> Self {
+        /// The CPU time after which the waiting threads are released. The expiry is counted.
         const SPIN_CPU_NS: u64 = 20_000_000;
         let resume_time = slot.awaited.next_after_wait.load(Ordering::Acquire);
         if resume_time == 0 {
@@ -127,8 +128,10 @@ impl Laggards {
 /// Lets threads that have just reached their given event counts run on until they block, or for 0.2 ms of CPU time. On
 /// a busy machine they may get no CPU for a while, so this waits about 50 ms at most.
 fn wait_until_blocked<'a>(threads: impl Iterator<Item = (&'a TurnSlot, u64)>) {
+    /// A thread that has used this much CPU time without blocking is silently no longer awaited.
     const SETTLE_CPU_NS: u64 = 200_000;
     const YIELDS: u32 = 100;
+    /// After the yields and this time, the sleeper continues. The expiry is counted.
     const SETTLE_TIMEOUT_MS: u32 = 50;
     if scheduler::is_driven() {
         // Every thread that can run gets one slice.
@@ -167,7 +170,7 @@ fn wait_until_blocked<'a>(threads: impl Iterator<Item = (&'a TurnSlot, u64)>) {
 fn wait_for_laggards(own: &TurnSlot, laggards: impl Fn() -> Laggards) {
     const YIELDS: u32 = 200;
     /// How long the catch-up waits without progress: if a laggard is running, and if none is. Even a waiting thread
-    /// gets some time, because it may have just been woken.
+    /// gets some time, because it may have just been woken. Then the sleeper continues, and the expiry is counted.
     const STALL_TIMEOUTS_MS: [u32; 2] = [5000, 100];
     let never = AtomicU32::new(0);
     let (mut last, mut rounds, mut stalled_ms) = (laggards(), 0, 0);

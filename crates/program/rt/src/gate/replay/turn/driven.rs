@@ -12,7 +12,7 @@ use relive_trace::control::{TurnSlot, turn as state};
 
 /// How long a thread sleeps before it checks again whether another process waits for its own.
 const POLL_MS: u32 = 2;
-/// What a run of another thread counts as, in place of its CPU time.
+/// What a run of another thread counts as, in place of its CPU time, towards the limit on a spin after a timed wait.
 const RUN_NS: u64 = 250_000;
 
 pub(super) fn is_local(thread: u32) -> bool {

@@ -81,8 +81,9 @@ pub(super) struct Copies {
     pub(super) lengths: [usize; COPIES],
 }
 
-/// How long a thread waits for the query slot, and for the answer. The signal is delivered late if this expires, so it
-/// must be long enough for a launcher that gets little CPU time.
+/// How long a thread waits for the query slot, and for the answer. If this expires, no breakpoint is set and the signal
+/// is delivered late, at the next operation. So it must be long enough for a launcher that gets little CPU time. The
+/// expiry is counted.
 const TIMEOUT_MS: u32 = 30_000;
 
 /// Acquires the query slot. Returns `None` on timeout.
@@ -99,6 +100,7 @@ fn acquire_slot(query: &LivenessQuery) -> Option<()> {
 
 /// Submits the query and waits for the answer. Returns `false` on timeout.
 fn await_answer(query: &LivenessQuery) -> bool {
+    /// How often the waiting thread checks that the launcher is alive.
     const ROUND_MS: u32 = 100;
     query.state.store(state::ASKED, Ordering::Release);
     control::notify_launcher();

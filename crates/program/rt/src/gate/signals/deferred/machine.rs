@@ -26,9 +26,11 @@ mod model;
 
 use relive_sys::linux::signal::{bit, numbers};
 
-/// How long a signal is deferred. After that its handler interrupts the thread's user code.
+/// How long a signal is deferred. After that its handler interrupts the thread's user code. With the environment, a
+/// snapshot is then recorded. The expiry is silent.
 pub const DEFER_TIMEOUT_MS: u32 = 10;
-/// A thread may also have used no CPU time because it waits in a page fault that only the handler can end.
+/// How often the deferral is extended for a thread that has hardly run and is not blocked. A thread may also have used
+/// no CPU time because it waits in a page fault that only the handler can end.
 const EXTENSIONS_MAX: u32 = 8;
 /// The first real-time signal. The kernel queues these, and merges pending instances of lower ones.
 pub(super) const FIRST_QUEUED: u32 = 32;
