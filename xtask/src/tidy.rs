@@ -71,7 +71,7 @@ fn check() -> Outcome<Findings> {
     let names: Vec<String> = files(root)?.iter().map(name_of).collect();
     findings.files = names.len();
     let timeouts = run::read(&root.join(timeouts::PAGE))?;
-    let timeouts = timeouts::Page::parse(&timeouts);
+    let mut timeouts = timeouts::Page::parse(&timeouts);
     for name in &names {
         let path = root.join(name);
         let [is_rust, is_document] = ["rs", "md"].map(|kind| path.extension().is_some_and(|e| e == kind));
@@ -91,6 +91,7 @@ fn check() -> Outcome<Findings> {
             documents::check_known_failures(name, &run::read(&path)?, &mut findings);
         }
     }
+    timeouts.finish(&mut findings);
     for workflow in WORKFLOWS {
         documents::check_workflow(workflow, &run::read(&root.join(workflow))?, &mut findings);
     }
