@@ -145,8 +145,11 @@ impl FromInputs<'_> {
         ranks.sort_by_key(has_failed);
         for rank in ranks.iter_mut().filter(|rank| rank.child.is_some() && (status != 0 || !has_failed(rank))) {
             if self.has_fallback && status == OWN_FAILURE {
-                let [output, _] = rank.buffers(board);
+                let [output, errors] = rank.buffers(board);
                 fs::write(output, [])?;
+                if self.output == Output::Hidden {
+                    fs::write(errors, [])?;
+                }
             }
             rank.show(board)?;
         }

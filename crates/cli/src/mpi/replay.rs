@@ -51,9 +51,45 @@ pub(crate) fn can_run_as_recorded(trace: &JobTrace) -> bool {
         && trace.has_same_programs()
 }
 
+/// Finds out once whether a job whose recording has warned of its threads replays from its inputs. If only a replay on
+/// the real library matches the recording, [`needs_library`] is true from then on.
+pub(crate) fn try_inputs(trace: &JobTrace, how: JobReplayOptions) -> Result<()> {
+    if !trace.are_inputs_in_doubt() || needs_library(trace, how.allow) || !can_run_as_recorded(trace) {
+        return Ok(());
+    }
+    let (product, output) = (Product::Nothing, Output::Hidden);
+    let say = |line| {
+        if !how.quiet {
+            message::say(line);
+        }
+    };
+    let needs_order = trace.has_unordered_teams() || {
+        say("replaying the job once, to see whether its threads replay from the inputs");
+        let wanted: Vec<u32> = (0..trace.size()).collect();
+        has_diverged(FromInputs { trace, wanted: &wanted, product, how, output, has_fallback: true }.run())?
+    };
+    if needs_order {
+        say("the job's threads need a replay on the real MPI library: it reads and writes its files again");
+        if !has_diverged(replay_for(trace, product, how))? {
+            trace.refute_inputs();
+        }
+    }
+    trace.note_inputs_tried();
+    Ok(())
+}
+
+/// Passes on any other end of a replay, such as an interruption.
+fn has_diverged(replayed: Result<()>) -> Result<bool> {
+    match replayed {
+        Err(error) if exit::of_error(&error) == OWN_FAILURE => Ok(true),
+        replayed => replayed.map(|()| false),
+    }
+}
+
 /// The folder of a self-contained trace of `rank`. If there is none, replays the job once to derive it.
 pub(crate) fn self_contained(trace: &JobTrace, rank: u32, how: JobReplayOptions) -> Result<PathBuf> {
     let recorded = trace.rank_folder(rank)?;
+    try_inputs(trace, how)?;
     if !needs_library(trace, how.allow) {
         derive(trace, &[rank], how)?;
         return Ok(recorded);
@@ -83,6 +119,7 @@ pub(crate) fn is_derived(trace: &JobTrace, rank: u32, allow: Allow) -> bool {
 
 /// Makes `ranks` self-contained, with one replay of the job at most.
 pub(crate) fn derive(trace: &JobTrace, ranks: &[u32], how: JobReplayOptions) -> Result<()> {
+    try_inputs(trace, how)?;
     let missing: Vec<u32> = ranks.iter().copied().filter(|&rank| !is_derived(trace, rank, how.allow)).collect();
     let folders = missing.iter().map(|&rank| trace.rank_folder(rank)).collect::<Result<Vec<_>, _>>()?;
     let which = match missing[..] {

@@ -1,7 +1,7 @@
 //! The three kinds of trace that have a timeline: a program, an MPI job, and the library level.
 
 use crate::exit::{ExitWith, OWN_FAILURE};
-use crate::mpi::replay::{JobReplayOptions, Product, derive, needs_library, replay_for, self_contained};
+use crate::mpi::replay::{JobReplayOptions, Product, derive, needs_library, replay_for, self_contained, try_inputs};
 use crate::progress::ReplayBar;
 use crate::{detector, embedded, mpi, output};
 use anyhow::{Result, bail};
@@ -52,6 +52,7 @@ impl Trace {
 
     pub(super) fn of_job(job: JobTrace, allow: Allow) -> Result<Self> {
         let how = JobReplayOptions { allow, quiet: false, verbose: false };
+        try_inputs(&job, how)?;
         let is_derived = uses_derived_ranks(&job, allow);
         if is_derived {
             derive(&job, &(0..job.size()).collect::<Vec<_>>(), how)?;

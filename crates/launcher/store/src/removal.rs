@@ -28,7 +28,7 @@ const RECORDED: [&str; 9] = [
     marks::WARNED,
 ];
 /// The files that replays and analyses add.
-const DERIVED_FILES: [&str; 12] = [
+const DERIVED_FILES: [&str; 13] = [
     DERIVED,
     ".derived.order.new",
     INVALIDATED,
@@ -41,6 +41,7 @@ const DERIVED_FILES: [&str; 12] = [
     "unchecked",
     marks::REGENERATED,
     marks::INPUTS_REFUTED,
+    marks::INPUTS_TRIED,
 ];
 /// The temporary folders of other commands have one of these names, and then a process id.
 const TEMPORARY_FOLDERS: [&str; 5] = ["learn.", "deriving.", marks::REGENERATING, event_log::TEMPORARY, HUNT_PREFIX];

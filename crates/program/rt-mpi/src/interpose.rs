@@ -108,7 +108,7 @@ struct KnownModule {
     /// The library has loaded it.
     is_plug_in: bool,
     /// If its data differs in a replay: its program headers for [`shown_segments`].
-    segments_without_data: Option<&'static [Segment]>,
+    shown_segments: Option<&'static [Segment]>,
     is_fortran_binding: bool,
     pool: Option<Pool>,
 }
@@ -162,7 +162,7 @@ pub(super) fn is_plug_in(module: &Module) -> bool {
 pub(super) fn shown_segments(address: usize) -> Option<&'static [Segment]> {
     let known = KNOWN.lock();
     let seen = known.seen.iter().find(|seen| seen.range.contains(&address))?;
-    if seen.is_plug_in { Some(&[]) } else { seen.segments_without_data }
+    if seen.is_plug_in { Some(&[]) } else { seen.shown_segments }
 }
 
 /// A library whose threads compute for the program.
@@ -226,6 +226,7 @@ pub(super) fn modules_changed() {
         } else if let Some(library) = detect(module, &all) {
             intercept_library(module, library, &mut stubs);
             give_to_library(module, &all);
+            hide_copied_variables(&all);
         }
         if plug_ins::are_hidden() && has_data_of_library(module) {
             hide_data(module);
@@ -286,7 +287,7 @@ impl Known {
             name_hash: key(module).1,
             belongs_to_library: false,
             is_plug_in: are_plug_ins && !self.before_plug_ins.contains(&module.range().start),
-            segments_without_data: None,
+            shown_segments: None,
             pool: Pool::of(module),
             is_fortran_binding: module.name().starts_with(b"libmpi_mpifh"),
         }));
@@ -375,7 +376,20 @@ fn has_data_of_library(module: &Module) -> bool {
 fn hide_data(module: &Module) {
     let mut known = KNOWN.lock();
     if let Some(seen) = known.seen.iter_mut().find(|seen| seen.range == module.range() && !seen.is_plug_in) {
-        seen.segments_without_data.get_or_insert_with(|| module.segments_without_data().collect::<Vec<_>>().leak());
+        seen.shown_segments.get_or_insert_with(|| module.segments_without_data().collect::<Vec<_>>().leak());
+    }
+}
+
+/// Hides the library's variables that lie in the executable's data, as Open MPI's `MPI_COMM_WORLD` does.
+fn hide_copied_variables(all: &[Module]) {
+    let program = &all[0];
+    let libraries: Vec<&Module> = all.iter().filter(|module| is_library(module.range().start)).collect();
+    let is_of_library = |name: &CStr| libraries.iter().any(|module| module.find(name.to_bytes()).is_some());
+    let holes: Vec<_> = program.copied_variables().filter(|(name, _)| is_of_library(name)).map(|(_, at)| at).collect();
+    if !holes.is_empty()
+        && let Some(seen) = KNOWN.lock().seen.iter_mut().find(|seen| seen.range == program.range())
+    {
+        seen.shown_segments = Some(plug_ins::around_holes(program.segments(), holes).leak());
     }
 }
 

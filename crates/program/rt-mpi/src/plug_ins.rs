@@ -7,10 +7,12 @@
 use crate::{interpose, role};
 use alloc::vec::Vec;
 use core::ffi::{CStr, c_char};
+use core::ops::Range;
 use core::sync::atomic::AtomicU32;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_rt::state::{control, opaque};
-use relive_sys::image::loaded::Module;
+use relive_sys::image::loaded::{Module, Segment};
+use relive_sys::linux::constants::PT_LOAD;
 use relive_sys::linux::syscall;
 use relive_sys::sync::lock::Lock;
 
@@ -134,5 +136,60 @@ pub(super) fn show() {
         for (address, value) in hidden.words.drain(..) {
             *(address as *mut usize) = value;
         }
+    }
+}
+
+/// The program headers `segments`, with each loaded segment split so that none covers a byte of `holes`.
+pub(super) fn around_holes(segments: &[Segment], mut holes: Vec<Range<usize>>) -> Vec<Segment> {
+    holes.sort_by_key(|hole| hole.start);
+    let mut shown = Vec::new();
+    for segment in segments {
+        if segment.kind != PT_LOAD {
+            shown.push(*segment);
+            continue;
+        }
+        let (mut start, end) = (segment.address, segment.address + segment.bytes);
+        let inside = holes.iter().filter(|hole| (segment.address..end).contains(&hole.start));
+        for hole in inside.chain([&(end..end)]) {
+            if start < hole.start {
+                shown.push(part_of(segment, start..hole.start));
+            }
+            start = start.max(hole.end);
+        }
+    }
+    shown
+}
+
+fn part_of(segment: &Segment, part: Range<usize>) -> Segment {
+    let skipped = part.start - segment.address;
+    Segment {
+        offset: segment.offset + skipped,
+        address: part.start,
+        physical: segment.physical + skipped,
+        file_bytes: segment.file_bytes.saturating_sub(skipped).min(part.len()),
+        bytes: part.len(),
+        ..*segment
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PT_LOAD, Segment, around_holes};
+
+    #[test]
+    fn only_loaded_segments_are_split_around_holes() {
+        let data = Segment {
+            kind: PT_LOAD,
+            flags: 6,
+            offset: 8,
+            address: 100,
+            physical: 100,
+            file_bytes: 30,
+            bytes: 100,
+            align: 8,
+        };
+        let shown = around_holes(&[data, Segment { kind: 2, ..data }], vec![190..200, 120..140, 140..150, 300..310]);
+        let parts: Vec<_> = shown.iter().map(|it| (it.kind, it.address, it.bytes, it.file_bytes)).collect();
+        assert_eq!(parts, [(PT_LOAD, 100, 20, 20), (PT_LOAD, 150, 40, 0), (2, 100, 100, 30)]);
     }
 }

@@ -6,6 +6,7 @@ use crate::exit::{self, OWN_FAILURE};
 use crate::mpi::from_inputs::FromInputs;
 use crate::mpi::replay::{
     JobReplayOptions, Product, can_run_as_recorded, derive, launcher, needs_library, replay_job, self_contained,
+    try_inputs,
 };
 use crate::mpi::{job_may_have_hung, reported_once};
 use crate::timeline::blocked;
@@ -63,7 +64,8 @@ pub(super) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
     let (mut wanted, mut seen) = (options.rank.clone(), BTreeSet::new());
     wanted.iter().try_for_each(|&rank| trace.rank_folder(rank).map(drop))?;
     wanted.retain(|&rank| seen.insert(rank));
-    if trace.has_inputs() && !(how.allow.rebuilt && needs_library(&trace, how.allow)) {
+    try_inputs(&trace, how)?;
+    if !needs_library(&trace, how.allow) {
         return from_inputs(&trace, &wanted, false, options);
     }
     derive(&trace, &wanted, how)?;
@@ -89,6 +91,10 @@ fn whole(trace: &JobTrace, options: &ReplayArgs) -> Result<u8> {
         match from_inputs(trace, &(0..trace.size()).collect::<Vec<_>>(), has_fallback, options) {
             Err(error) if has_fallback && exit::of_error(&error) == OWN_FAILURE => {
                 around_launcher(trace, AFTER_DIVERGENCE, None, options).inspect(|_| trace.refute_inputs())?
+            }
+            Ok(status) if !trace.has_unordered_teams() => {
+                trace.note_inputs_tried();
+                status
             }
             replayed => replayed?,
         }

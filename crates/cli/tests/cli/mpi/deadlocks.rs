@@ -8,8 +8,7 @@ use relive_testing::site::Site;
 const BOTH_RECEIVE: &str = "-> MPI_Recv -> rank 1, thread 0";
 
 fn built(mpi: Mpi, compiler: &str) -> Site {
-    // Open MPI binds a rank to one core. Without the number, relive expects no team there, and warns when one starts.
-    let site = mpi.site().with_variable("OMP_WAIT_POLICY", "passive").with_variable("OMP_NUM_THREADS", "3");
+    let site = mpi.site().with_variable("OMP_WAIT_POLICY", "passive");
     let compile = format!("MPICH_CC={compiler} OMPI_CC={compiler} $MPICC -g -fopenmp");
     site.run(&format!("{compile} -o guest \"$GUESTS\"/mpi/hangs.c")).expect_code(0);
     site

@@ -31,11 +31,9 @@ fn memory_figures_and_uninitialised_bytes_replay(mpi: Mpi) {
     assert_eq!(site.run("relive replay T").expect_code(0).text(), "got 7\n");
 }
 
-/// Under Open MPI such a replay often diverges; `docs/limitations.md` says so.
-#[test(full)]
-fn a_collector_does_not_scan_the_library() {
+fn a_collector_does_not_scan_the_library(mpi: Mpi) {
     needs::LIBGC.require();
-    let said = replays(&Mpi::Mpich.site_with("mpi/collector.c -lgc"), "-n 2 ./guest");
+    let said = replays(&mpi.site_with("mpi/collector.c -lgc"), "-n 2 ./guest");
     assert!(said[0].starts_with("level serial, because guest has threads and a garbage collector"), "{said:?}");
 }
 
@@ -54,6 +52,7 @@ fn shared_windows_and_many_flushes_replay(mpi: Mpi) {
 for_both!(
     every_kind_of_copy_is_regenerated,
     memory_figures_and_uninitialised_bytes_replay(full),
+    a_collector_does_not_scan_the_library(full),
     a_context_switch_inside_the_list_of_modules_replays(full),
     shared_windows_and_many_flushes_replay(full),
 );

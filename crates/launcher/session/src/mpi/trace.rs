@@ -3,6 +3,7 @@
 
 use super::{JobError, Launcher, Member};
 use relive_processes::launch::supervise::Outcome;
+use relive_processes::program_names::Kind;
 use relive_processes::{binary_id, private_folder};
 use relive_store::data_file::Series;
 use relive_sys::linux::constants;
@@ -217,6 +218,29 @@ impl JobTrace {
     /// from the inputs, which repeats their waits, and yet not one on the real library.
     pub fn has_thread_pools(&self) -> bool {
         self.folder.join(marks::WARNED).exists() || self.manifests.iter().any(|it| it.level == manifest::Level::Atomics)
+    }
+
+    /// Whether a rank may have had a team of OpenMP threads at the sync level, as when it is bound to one core and asks for
+    /// one. Its replay from the inputs then succeeds only by chance.
+    pub fn has_unordered_teams(&self) -> bool {
+        let is_runtime = |path: &Path| {
+            path.file_name().and_then(|it| it.to_str()).is_some_and(|it| Kind::OpenMpLibrary.includes(it))
+        };
+        let mut at_sync_level = self.manifests.iter().filter(|it| it.level == manifest::Level::Sync);
+        at_sync_level.any(|it| it.libraries.iter().any(|file| is_runtime(file.path.as_path())))
+    }
+
+    /// Whether the recording has warned that threads may not replay from the inputs, and no replay has tried that yet.
+    pub fn are_inputs_in_doubt(&self) -> bool {
+        let has = |mark| self.folder.join(mark).exists();
+        self.has_inputs() && has(marks::WARNED) && !has(marks::INPUTS_TRIED) && !has(marks::INPUTS_REFUTED)
+    }
+
+    /// Notes that the whole job has been replayed from its inputs, with whatever result.
+    pub fn note_inputs_tried(&self) {
+        if self.are_inputs_in_doubt() {
+            let _ = private_folder::create_file(&self.folder.join(marks::INPUTS_TRIED));
+        }
     }
 
     /// Whether [`Self::refute_inputs`] was called.

@@ -25,6 +25,7 @@ use relive_rt::state::control::quirks;
 use relive_rt::state::object_clock::{Internal, internal};
 use relive_rt::state::{log, thread};
 use relive_rt::{Mode, mode};
+use relive_sys::interpose::runtime_stack;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::constants::AT_ENTRY;
 
@@ -199,18 +200,20 @@ type Callback<T> = unsafe extern "C" fn(&ModuleInfo, usize, T) -> c_int;
 
 /// Passes all modules that the steering shows to the program's callback, and ends the real call at its first module.
 ///
-/// That call holds the lock of the list meanwhile. Its own loop would count ticks for the modules that a replay lacks.
+/// That call holds the lock of the list meanwhile. Its own loop would count ticks for the modules that a replay lacks, and
+/// would leave their addresses on the program's stack, which a garbage collector scans next.
 unsafe extern "C" fn show_modules(_first: &ModuleInfo, _size: usize, call: &mut Running) -> c_int {
     type Iterate = unsafe extern "C" fn(Callback<*mut Vec<ModuleInfo>>, *mut Vec<ModuleInfo>) -> c_int;
     let mut shown = Vec::new();
     // SAFETY: the real `dl_iterate_phdr`, whose lock is recursive, and the callback and the data that the program has passed.
     unsafe {
         let iterate = core::mem::transmute::<usize, Iterate>(call.subject.real.address());
-        outside::without_ticks(|| _ = iterate(add_if_shown, &raw mut shown));
+        runtime_stack::with(|| outside::without_ticks(|| _ = iterate(add_if_shown, &raw mut shown)));
         let callback = core::mem::transmute::<usize, Callback<usize>>(call.own[CALLBACK]);
         let mut results = shown.iter().map(|info| callback(info, size_of_val(info), call.own[DATA]));
         call.own[RESULT] = results.find(|&result| result != 0).unwrap_or(0) as usize;
     }
+    runtime_stack::with(|| drop(shown));
     1
 }
 

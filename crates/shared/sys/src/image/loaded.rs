@@ -250,6 +250,11 @@ impl Module {
         });
     }
 
+    /// The module's program headers.
+    pub fn segments(&self) -> &'static [Segment] {
+        self.segments
+    }
+
     /// The module's program headers, changed so that none describes writable data.
     pub fn segments_without_data(&self) -> impl Iterator<Item = Segment> {
         let kept = self.segments.iter().filter(|segment| segment.kind != PT_GNU_RELRO);
@@ -264,24 +269,38 @@ impl Module {
     pub unsafe fn rebind(&self, replacement: impl Fn(&CStr, usize) -> Option<usize>) {
         /// `R_X86_64_64`, `R_X86_64_GLOB_DAT` and `R_X86_64_JUMP_SLOT`.
         const BY_SYMBOL: [u32; 3] = [1, 6, 7];
-        let symbols = self.image.symbol_table().0;
-        for (table, bytes) in [(tag::RELA, tag::RELASZ), (tag::JMPREL, tag::PLTRELSZ)] {
-            let (Some(table), Some(bytes)) = (self.value(table), self.value(bytes)) else { continue };
+        for (offset, symbol) in self.relocations(&BY_SYMBOL) {
+            let slot = self.bias.wrapping_add(offset) as *mut usize;
+            // SAFETY: the dynamic linker has written this word, so it is mapped.
+            let present = unsafe { slot.read_unaligned() };
+            if let Some(address) = replacement(self.string(symbol.name as usize), present) {
+                // SAFETY: as above, and it is writable now.
+                self.while_writable(slot.addr()..slot.addr() + 8, || unsafe { slot.write_unaligned(address) });
+            }
+        }
+    }
+
+    /// The variables of libraries that the dynamic linker has copied into this program, with their addresses as the program
+    /// headers count them. The libraries use these copies too.
+    pub fn copied_variables(&self) -> impl Iterator<Item = (&'static CStr, Range<usize>)> {
+        const R_X86_64_COPY: u32 = 5;
+        self.relocations(&[R_X86_64_COPY])
+            .map(|(at, symbol)| (self.string(symbol.name as usize), at..at + symbol.bytes))
+    }
+
+    /// The offset and the symbol of each relocation of these kinds.
+    fn relocations(&self, kinds: &'static [u32]) -> impl Iterator<Item = (usize, &'static RawSymbol)> {
+        let symbols = self.image.symbol_table().0 as *const RawSymbol;
+        let tables = [(tag::RELA, tag::RELASZ), (tag::JMPREL, tag::PLTRELSZ)].map(|(table, bytes)| {
+            let (Some(table), Some(bytes)) = (self.value(table), self.value(bytes)) else { return &[][..] };
             // The dynamic linker makes the address absolute if it can write the dynamic section.
             let table = if table < self.bias { table + self.bias } else { table };
             // SAFETY: the module's mapped relocations: offset, information and addend each.
-            let relocations = unsafe { core::slice::from_raw_parts(table as *const [usize; 3], bytes / 24) };
-            for [offset, info, _] in relocations.iter().filter(|[_, info, _]| BY_SYMBOL.contains(&(*info as u32))) {
-                let slot = self.bias.wrapping_add(*offset) as *mut usize;
-                let symbol = (symbols as *const RawSymbol).wrapping_add(info >> 32);
-                // SAFETY: the dynamic linker has read this symbol and written this word, so both are mapped.
-                let (name, present) = unsafe { (self.string((*symbol).name as usize), slot.read_unaligned()) };
-                if let Some(address) = replacement(name, present) {
-                    // SAFETY: as above, and it is writable now.
-                    self.while_writable(slot.addr()..slot.addr() + 8, || unsafe { slot.write_unaligned(address) });
-                }
-            }
-        }
+            unsafe { core::slice::from_raw_parts(table as *const [usize; 3], bytes / 24) }
+        });
+        let wanted = tables.into_iter().flatten().filter(|[_, info, _]| kinds.contains(&(*info as u32)));
+        // SAFETY: the dynamic linker has read this symbol, so it is mapped.
+        wanted.map(move |&[offset, info, _]| (offset, unsafe { &*symbols.wrapping_add(info >> 32) }))
     }
 
     /// Replaces each pointer to the function `old` among the data that is read-only after relocation.

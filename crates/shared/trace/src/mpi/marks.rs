@@ -13,3 +13,5 @@ pub const REGENERATING: &str = "regenerating.";
 pub const WARNED: &str = "unordered-atomics";
 /// Empty, and in the job's folder. A replay from the inputs has diverged, and one on the real library has not.
 pub const INPUTS_REFUTED: &str = "inputs.refuted";
+/// Empty, and in the job's folder. The job has been replayed from its inputs, to see whether that works despite the warning.
+pub const INPUTS_TRIED: &str = "inputs.tried";

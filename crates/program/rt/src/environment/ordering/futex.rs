@@ -5,7 +5,7 @@
 //!
 //! At the `serial` level the call is emulated, and the schedule says when the thread runs again.
 //!
-//! At the `atomics` level waiting deadlock: the kernel may wake another waiter than in the recording, while the
+//! At the `atomics` level a real wait could deadlock: the kernel may wake another waiter than in the recording, while the
 //! thread that has the turn sleeps on. So the call is emulated, with an event on the futex word before it if it wakes
 //! and after it if it waited. Having the turn implies that the wait is over.
 
