@@ -13,17 +13,20 @@ def _relive_install() -> None:
     server = import_module("gdb.dap.server")
     state = import_module("gdb.dap.state")
 
+    def move(command: str) -> None:
+        # Only gdb 14 must be told why it will stop.
+        kinds = getattr(events, "StopKinds", None)
+        events.exec_and_expect_stop(command, *([kinds.STEP] if kinds else []))
+
     def step_back(
         *, threadId: int, granularity: str = "statement", **_: object
     ) -> None:
         state.set_thread(threadId)
-        events.exec_and_expect_stop(
-            "reverse-nexti" if granularity == "instruction" else "reverse-next"
-        )
+        move("reverse-nexti" if granularity == "instruction" else "reverse-next")
 
     def reverse_continue(*, threadId: int, **_: object) -> None:
         state.set_thread(threadId)
-        events.exec_and_expect_stop("reverse-continue")
+        move("reverse-continue")
 
     server.capability("supportsStepBack")(
         server.request("stepBack", response=False)(step_back)
