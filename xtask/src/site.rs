@@ -18,7 +18,7 @@ const FILES: [&str; 13] = [
     "LICENSE-MIT",
     "bench",
     "docs",
-    "editors",
+    "editors/gdb_step_back.py",
     "fuzz/README.md",
     "crates/sync/include/relive.h",
     "workloads/field/workloads.toml",

@@ -1,0 +1,1 @@
+../crates/launcher/gdb/src/server/commands.gdb
