@@ -22,14 +22,14 @@ jobs:
           persist-credentials: false
           # The check of `cargo install --git` cannot clone a shallow repository.
           fetch-depth: 0
-      # It fetches glibc 2.34.
+      # It fetches glibc 2.34, and a Node.js that can package the extension.
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: git config --global --add safe.directory '*'
       - name: Check that the tag is the version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends gdb
+      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends gdb npm unzip
       - run: SOURCE_DATE_EPOCH=$(git log -1 --format=%ct) cargo xtask dist --oldest-glibc --check
       - uses: actions/upload-artifact@v4
         with:
@@ -37,6 +37,7 @@ jobs:
           path: |
             target/dist/*.deb
             target/dist/*.tar.gz
+            target/dist/*.vsix
             target/dist/SHA256SUMS
 
   publish:
@@ -50,7 +51,7 @@ jobs:
         with:
           name: packages
       - run: sha256sum --check SHA256SUMS
-      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "" ./*.deb ./*.tar.gz SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "" ./*.deb ./*.tar.gz ./*.vsix SHA256SUMS
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}

@@ -1,7 +1,7 @@
-//! `cargo xtask dist`: builds a tarball and a Debian package of relive under `target/dist`.
+//! `cargo xtask dist`: builds a tarball, a Debian package and the extension for VS Code under `target/dist`.
 //!
-//! Both hold the same files ([`tree`]). `tar` and `dpkg-deb` write the archives. [`libraries`] packages the crates for
-//! users' programs, and [`check`] tries out each way of installing relive. Nothing is uploaded.
+//! The first two hold the same files ([`tree`]). `tar` and `dpkg-deb` write the archives. [`libraries`] packages the
+//! crates for users' programs, and [`check`] tries out each way of installing relive. Nothing is uploaded.
 
 mod check;
 mod deb;
@@ -10,6 +10,7 @@ mod notices;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod vsix;
 
 use crate::run::{self, Failure};
 use crate::run::{at, output_of, recreate};
@@ -64,11 +65,11 @@ type Result<T = ()> = std::result::Result<T, Error>;
 /// What to build.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Goal {
-    /// Only the tarball, which needs no Debian tools.
+    /// Only the tarball, which needs neither Debian tools nor Node.js.
     Tarball,
-    /// The tarball and the Debian package.
+    /// The tarball, the Debian package and the extension.
     Packages,
-    /// Both packages, followed by [`check`].
+    /// All three, followed by [`check`].
     CheckedPackages,
 }
 
@@ -120,6 +121,11 @@ pub(crate) fn run(goal: Goal, glibc: Glibc) -> Result {
     require(TARBALL_TOOLS)?;
     if goal != Goal::Tarball {
         require(DEB_TOOLS)?;
+        crate::setup::web::install_vsce()?;
+    }
+    // It has no `--version`.
+    if goal == Goal::CheckedPackages && !run::succeeds(Command::new("unzip").arg("-v")) {
+        return Err(Error::MissingTool { tool: "unzip", package: "unzip" });
     }
     let metadata = metadata()?;
     let notices = notices::text(&metadata)?;
@@ -136,8 +142,11 @@ pub(crate) fn run(goal: Goal, glibc: Glibc) -> Result {
     }
     let deb = deb::build(&contents, &folder)?;
     announce(&deb)?;
+    let extension = vsix::build(contents.version, &folder)?;
+    announce(&extension)?;
     write_checksums(&folder)?;
     if goal == Goal::CheckedPackages {
+        vsix::check(&extension, contents.version, &folder.join("check/vsix"))?;
         check::run(&tarball, &deb, &folder.join("check"))?;
     }
     Ok(())

@@ -33,13 +33,13 @@ usage: cargo xtask COMMAND
   demo     build everything, record the bundled example, replay it five times
   test     run the quick tests, and install nothing; test --full runs every check; test --help says more
   setup    only install what the tests need (Debian packages of xtask/packages.txt, and ruff); under
-           RELIVE_LONG=1 also real MPI programs (xtask/packages_long.txt), MPICH 5 and Open MPI 5;
+           RELIVE_LONG=1 also real MPI programs (xtask/packages_long.txt), MPICH 5, Open MPI 5 and code-server;
            setup --bench also what benchmarks compare with (xtask/packages_bench.txt)
   tidy     only check the project's own rules
   site     build the manual as a site in target/site/book, and check its links
   picture  run the README's hunt, and draw its report in docs/hunt.svg
-  dist     build a .deb and a tarball under target/dist; dist --tarball builds only the tarball;
-           dist --check also installs and tries both, and `cargo install`; --oldest-glibc builds against glibc 2.34
+  dist     build a .deb, a tarball and a .vsix under target/dist; dist --tarball builds only the tarball;
+           dist --check also checks all three, and `cargo install`; --oldest-glibc builds against glibc 2.34
   distros  run the tests on glibc 2.34, Debian 13 and Debian unstable; distros --help says more
   released replay traces and packs that the earlier releases record; run it before a change of the trace format
   field    try relive on real software, and write bench/field.md; field --costs measures what

@@ -41,6 +41,7 @@ pub(crate) fn run() -> Outcome {
         install(LONG)?;
         pypi::install_mpi()?;
         pypi::install_old_dateutil()?;
+        web::install_vsce()?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-// The lints for the script of `relive view`, and for the test that drives it. ESLint runs in the repository's root.
+// The lints for the script of `relive view`, the extension for VS Code, and their tests. ESLint runs in the repository's root.
 import js from "@eslint/js";
 import globals from "globals";
 

@@ -105,6 +105,7 @@ fn exercise(prefix: &Path, folder: &Path) -> Result {
     Ok(())
 }
 
-fn expect(package: &Path, holds: bool, fault: &str) -> Result {
+/// Fails with `fault` unless the condition `holds`.
+pub(super) fn expect(package: &Path, holds: bool, fault: &str) -> Result {
     if holds { Ok(()) } else { Err(Error::Faulty { package: package.to_owned(), fault: fault.to_owned() }) }
 }

@@ -1,7 +1,7 @@
-//! Tests the layout of both packages. A small C program takes the place of relive, whose release build takes minutes.
+//! Tests the layout of the packages. A small C program takes the place of relive, whose release build takes minutes.
 
 use super::tree::Contents;
-use super::{Error, deb, files_under, metadata, notices, output_of, require, tarball, write};
+use super::{Error, deb, files_under, metadata, notices, output_of, require, tarball, vsix, write};
 use relive_testing::needs;
 use std::path::Path;
 use std::process::Command;
@@ -84,6 +84,17 @@ fn the_debian_package_is_complete_and_stripped() {
     assert_eq!(checked.lines().count(), files_under(&root.join("usr")).expect("the files").len());
     let sections = stdout_of(Command::new("readelf").arg("-SW").arg(root.join("usr/bin/relive")));
     assert!(!sections.contains(".symtab") && !sections.contains(".debug_"), "{sections}");
+}
+
+#[test(long)]
+fn the_extension_is_complete() {
+    needs::VSCE.require();
+    needs::program("unzip").require();
+    let folder = tempfile::tempdir().expect("a folder");
+    let package = vsix::build("1.2.3-rc.1", folder.path()).expect("a package");
+    let check = |version| vsix::check(&package, version, &folder.path().join("check"));
+    check("1.2.3-rc.1").expect("a complete package");
+    assert!(matches!(check("1.2.4"), Err(Error::Faulty { .. })));
 }
 
 #[test]

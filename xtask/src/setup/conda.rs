@@ -33,14 +33,16 @@ pub(crate) fn install(folder: &Path, packages: &[&str]) -> Outcome {
     fs::write(&stamp, listed).map_err(|error| Failure::Other(format!("write {}: {error}", stamp.display())))
 }
 
-/// Installs [`TOOLS`], [`STORED_LIBC`], a free-threaded Python, and the newest Go for the exhaustive run. Without an
-/// installer, the tests that need them say so.
+/// Installs [`TOOLS`], [`STORED_LIBC`], a free-threaded Python, and for the exhaustive run the newest Go and VS Code
+/// as a server. Without an installer, the tests that need them say so.
 pub(super) fn install_tools() -> Outcome {
     if installer().is_err() {
         return Ok(());
     }
     if super::is_long() {
         install(&run::root().join("target/go"), &["go-nocgo"])?;
+        // The test depends on the names of this version's elements.
+        install(&run::root().join("target/editor"), &["code-server=4.114"])?;
     }
     install(&run::root().join("target/stored-libc"), &STORED_LIBC)?;
     install(&run::root().join("target/free-threaded"), &["python-freethreading=3.14"])?;

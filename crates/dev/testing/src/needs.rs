@@ -154,6 +154,10 @@ pub const NEWER_DEBUGGERS: Need = probed(
     "test -x target/tools/conda/bin/gdb && test -x target/tools/conda/bin/lldb",
     CONDA_SETUP,
 );
+/// The tool that packages the extension for VS Code.
+pub const VSCE: Need = probed("vsce", "test -f target/vsce/node_modules/@vscode/vsce/vsce", LONG_SETUP);
+/// VS Code as a server, for a browser.
+pub const CODE_SERVER: Need = probed("code-server", "test -x target/editor/conda/bin/code-server", LONG_SETUP);
 /// A runner of Rust's tests.
 pub const NEXTEST: Need =
     probed("cargo-nextest", "command -v cargo-nextest || test -x target/tools/conda/bin/cargo-nextest", CONDA_SETUP);
