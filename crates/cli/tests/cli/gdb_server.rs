@@ -5,6 +5,7 @@ mod calls;
 mod children;
 mod clients;
 mod core_files;
+mod editor;
 mod forwards;
 mod other_debuggers;
 mod printed;
