@@ -9,8 +9,8 @@ pub(crate) mod replay;
 use crate::exit::{self, ExitWith};
 use crate::message;
 use anyhow::{Context, Result};
+use relive_mpi::{JobTrace, Linked, Member, linked};
 use relive_processes::program::Program;
-use relive_session::mpi::{JobTrace, Linked, Member, linked};
 use std::ffi::OsString;
 use std::time::{Duration, SystemTime};
 

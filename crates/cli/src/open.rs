@@ -6,7 +6,7 @@ use crate::embedded;
 use crate::mpi::replay;
 use crate::progress::{advance, bar};
 use anyhow::{Context, Result, bail};
-use relive_session::mpi::JobTrace;
+use relive_mpi::JobTrace;
 use relive_store::Store;
 use relive_store::ring::Ring;
 use relive_store::unpack::{PackedTrace, is_packed};

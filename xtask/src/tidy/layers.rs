@@ -30,7 +30,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("crates/shared/sys", &["interpose", "image", "sync", "linux", "abi"]),
-    ("crates/launcher/session", &["replay", "record", "mpi"]),
+    ("crates/launcher/session", &["replay", "record"]),
     ("crates/launcher/analyses", &["core_dump", "logical", "timeline", "races"]),
     (
         "crates/cli",

@@ -35,6 +35,8 @@ const FORBID_UNSAFE: &[&str] = &[
     "crates/launcher/sources/src/lib.rs",
     "crates/launcher/store/src/lib.rs",
     "crates/launcher/binaries/src/lib.rs",
+    "crates/launcher/mpi/src/lib.rs",
+    "crates/launcher/runners/src/lib.rs",
     "crates/launcher/session/src/lib.rs",
     "crates/launcher/checkpoints/src/lib.rs",
     "crates/launcher/analyses/src/lib.rs",

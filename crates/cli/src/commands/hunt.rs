@@ -20,11 +20,11 @@ use indicatif::{ProgressBar, ProgressStyle};
 use limit::Limit;
 use relive_hunt::recipes::{Again, Recipe};
 use relive_hunt::{HuntError, HuntOptions, Hunted, TestPrograms, Variation, hunt};
+use relive_mpi::Launcher;
 use relive_processes::cpu_features::CpuLevel;
 use relive_processes::private_folder;
 use relive_processes::procfs::remove_stale_folders;
 use relive_processes::program::Program;
-use relive_session::mpi::Launcher;
 use relive_session::record::random_seed;
 use relive_store::file_store::FileStore;
 use relive_store::{HUNT_PREFIX, Store};
@@ -287,6 +287,7 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
             (OWN_FAILURE, Value::Null)
         }
         Hunted::Nothing if summary.passed == 0 || !summary.native_failures.is_empty() => (OWN_FAILURE, Value::Null),
+        Hunted::Nothing if summary.runs_owed() > 0 => (OWN_FAILURE, Value::Null),
         Hunted::Nothing if settings.again.is_some() && !again::has_reached(&summary) => (OWN_FAILURE, Value::Null),
         Hunted::Nothing => (0, Value::Null),
     };
@@ -308,6 +309,7 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
     if status == OWN_FAILURE || failure.is_null() && !options.quiet && !options.json {
         match settings.again {
             _ if !summary.native_failures.is_empty() => summary::report_native_failures(&summary),
+            _ if summary.runs_owed() > 0 => summary::report_doubtful_collision(&summary),
             Some(Again { recipe, .. }) if summary.undecided == 0 || !options.races => {
                 again::report_no_failure(recipe, &summary, seconds);
             }

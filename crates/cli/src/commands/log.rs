@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use clap::{ArgGroup, Args};
 use relive_checkpoints::position;
 use relive_logpoints::{Line, LogError, Query, Row, Summary};
-use relive_session::mpi::JobTrace;
+use relive_mpi::JobTrace;
 use relive_session::replay::{Allow, Replayer};
 use relive_store::chosen_process;
 use relive_store::failure::failed_process;

@@ -5,7 +5,7 @@ use anyhow::Result;
 use clap::Args;
 use relive_dump::describe::{status, status_of_part};
 use relive_library_session::LibraryTrace;
-use relive_session::mpi::JobTrace;
+use relive_mpi::JobTrace;
 use relive_store::{Entry, Store};
 use relive_trace::job;
 use relive_trace::library;

@@ -6,8 +6,8 @@ use super::{fresh_name, own_command};
 use crate::exit::{self, ExitWith, OWN_FAILURE};
 use crate::{embedded, message, output};
 use anyhow::{Result, bail};
-use relive_session::mpi::files::UsedFiles;
-use relive_session::mpi::{Board, JobTrace, Launcher, Output, Ran, derived_folder, keep_unfinished};
+use relive_mpi::files::UsedFiles;
+use relive_mpi::{Board, JobTrace, Launcher, Output, Ran, derived_folder, keep_unfinished};
 use relive_session::replay::{Allow, Replayer};
 use relive_store::event_log::EventLogs;
 use std::ffi::OsString;
@@ -96,7 +96,7 @@ pub(crate) fn self_contained(trace: &JobTrace, rank: u32, how: JobReplayOptions)
     }
     let derived = derived_folder(&recorded);
     if derived.is_dir() {
-        if !how.allow.other_data && derived.join(relive_session::mpi::UNCHECKED).exists() {
+        if !how.allow.other_data && derived.join(relive_mpi::UNCHECKED).exists() {
             message::say(format_args!(
                 "rank {rank} was made self-contained with --allow-other-data, so its data may differ from the \
                  recording; remove {} to check it",

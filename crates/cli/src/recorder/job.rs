@@ -8,11 +8,9 @@ use crate::{message, output};
 use anyhow::{Context, Result, anyhow, bail};
 use relive_control_block::level::has_openmp_teams;
 use relive_dump::describe;
+use relive_mpi::{JobError, JobTrace, Launcher, Linked, Member, Output, create_rank_folder, find_program, linked};
 use relive_processes::program::{Program, checks_leaks};
 use relive_processes::{binary_id, restrictions};
-use relive_session::mpi::{
-    JobError, JobTrace, Launcher, Linked, Member, Output, create_rank_folder, find_program, linked,
-};
 use relive_session::record::Chaos;
 use relive_store::Store;
 use relive_store::removal::TraceFolder;

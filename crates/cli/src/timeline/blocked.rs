@@ -9,7 +9,7 @@ use crate::{embedded, message, output};
 use anyhow::Result;
 use relive_analyses::logical;
 use relive_analyses::timeline::logged_replay;
-use relive_session::mpi::JobTrace;
+use relive_mpi::JobTrace;
 use relive_session::replay::{Allow, Replayer};
 use relive_store::event_log::EventLogs;
 use relive_timeline::Timeline;

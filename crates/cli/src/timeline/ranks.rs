@@ -5,7 +5,7 @@ use crate::exit::{self, ExitWith};
 use crate::mpi::replay::{JobReplayOptions, derive, is_derived, self_contained};
 use crate::{embedded, message};
 use anyhow::{Result, bail};
-use relive_session::mpi::JobTrace;
+use relive_mpi::JobTrace;
 use relive_session::replay::Replayer;
 use relive_store::event_log::EventLogs;
 use relive_timeline::messages::{Buffers, Messages};

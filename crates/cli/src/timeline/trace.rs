@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use relive_analyses::timeline::{collect_events, logged_replay};
 use relive_dump::describe;
 use relive_library_session::{LibraryTrace, Replay, Verdict};
-use relive_session::mpi::JobTrace;
+use relive_mpi::JobTrace;
 use relive_session::replay::{Allow, Ending, Replayer};
 use relive_store::event_log::EventLogs;
 use relive_tape::header::{self, Kind};

@@ -1,8 +1,8 @@
 //! Phrases about a recording, mostly about how it ended, that several commands print.
 
+use relive_mpi::JobTrace;
 use relive_processes::launch::signals;
 use relive_processes::launch::supervise::Outcome;
-use relive_session::mpi::JobTrace;
 use relive_store::ring::Stale;
 use relive_trace::layout::stop;
 use relive_trace::library::Part;

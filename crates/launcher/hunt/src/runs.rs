@@ -10,6 +10,7 @@ pub(crate) mod native;
 mod recorder;
 pub(crate) mod script;
 mod shared_file;
+pub(crate) mod test_programs;
 mod trouble;
 
 use crate::HuntOptions;

@@ -3,6 +3,5 @@
 //! Like every crate of the launcher but the CLI, this one never prints and never exits.
 #![forbid(unsafe_code)]
 
-pub mod mpi;
 pub mod record;
 pub mod replay;

@@ -23,7 +23,6 @@ pub use error::RecordError;
 pub use memory::Memory;
 pub use rank::RankTrace;
 
-use crate::mpi::{Member, NestedJob};
 use memory::Libraries;
 use rank::RankRecording;
 use relive_binaries::ordered_accesses::declared::Incomplete;
@@ -33,6 +32,7 @@ use relive_control_block::fd_server::FdServer;
 use relive_control_block::level::Choice;
 use relive_control_block::limits::{self, Limit, Limits};
 use relive_control_block::{Service, scan_cache};
+use relive_mpi::{Member, NestedJob};
 use relive_processes::cpu_features::{self, CpuLevel};
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::starter;

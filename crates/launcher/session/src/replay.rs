@@ -3,7 +3,6 @@
 //!
 //! The analyses, the checkpoint engine and the debuggers are functions over a [`Replayer`], in crates of their own.
 
-use crate::mpi::Spool;
 use crate::record::rank::options_of_order;
 use crate::record::schedule_log;
 use ending::Run;
@@ -11,6 +10,7 @@ use paths::{find_program, working_folder};
 use relive_control_block::Service;
 use relive_control_block::control_block::ControlBlock;
 use relive_control_block::fd_server::FdServer;
+use relive_mpi::Spool;
 use relive_processes::launch::Runtime;
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::SupervisedChild;

@@ -7,7 +7,7 @@ use crate::timeline::ranks::Ranks;
 use anyhow::Result;
 use relive_hunt::Catch;
 use relive_hunt::choices::{Decision, decide};
-use relive_session::mpi::JobTrace;
+use relive_mpi::JobTrace;
 use relive_timeline::frame_json;
 use relive_timeline::messages::{Choice, Chosen, Messages};
 use serde_json::{Value, json};

@@ -136,6 +136,14 @@ pub(super) fn report_collision(summary: &Summary) {
     }
 }
 
+pub(super) fn report_doubtful_collision(summary: &Summary) {
+    message::say(format_args!(
+        "undecided: many runs had passed beside each other, so the dropped failure may be the program's own; {} alone would \
+         tell",
+        output::counted(summary.runs_owed(), "more run")
+    ));
+}
+
 pub(super) fn report_dropped(summary: &Summary, options: &HuntArgs) {
     if summary.overdue > 0 {
         message::say(format_args!(

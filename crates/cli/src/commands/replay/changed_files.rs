@@ -3,7 +3,7 @@
 use super::args::ReplayArgs;
 use super::divergence;
 use crate::{message, output};
-use relive_session::mpi::files::{Change, Changed};
+use relive_mpi::files::{Change, Changed};
 use relive_session::replay::Replayer;
 use relive_session::replay::divergence::{Remedy, Report, has_parallel_threads};
 use relive_timeline::printable;

@@ -6,7 +6,7 @@
 use super::args::ReplayArgs;
 use crate::{detector, embedded, message, output};
 use relive_control_block::level::DivergedPrograms;
-use relive_session::mpi::has_started_launcher;
+use relive_mpi::has_started_launcher;
 use relive_session::replay::Replayer;
 use relive_session::replay::divergence::{Remedy, Report, has_parallel_threads};
 use relive_trace::job::is_job;

@@ -8,7 +8,7 @@ use crate::{message, output};
 use anyhow::{Result, anyhow};
 use relive_checkpoints::note::Note;
 use relive_gdb::server::job::{JobServer, Traces};
-use relive_session::mpi::JobTrace;
+use relive_mpi::JobTrace;
 use relive_session::replay::Replayer;
 use relive_timeline::messages::{Buffers, Order};
 use std::cell::Cell;

@@ -5,7 +5,7 @@ use super::program;
 use crate::embedded;
 use crate::exit::OWN_FAILURE;
 use anyhow::{Context, Result};
-use relive_session::mpi::{Board, JobTrace, Spool};
+use relive_mpi::{Board, JobTrace, Spool};
 use relive_session::replay::{Ending, Replayer};
 use relive_store::event_log::EventLogs;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use crate::output::{self, Align};
 use anyhow::Result;
 use relive_dump::describe::{first_failure, status};
-use relive_session::mpi::{Calls, JobTrace};
+use relive_mpi::{Calls, JobTrace};
 use relive_trace::manifest::Text;
 use relive_trace::recording::Recording;
 use serde::Serialize;

@@ -4,8 +4,8 @@
 //! has printed counts too, as far as passing runs have not printed it.
 
 use crate::Failure;
+use relive_mpi::JobTrace;
 use relive_processes::launch::supervise::Outcome;
-use relive_session::mpi::JobTrace;
 use relive_store::failure::failed_process;
 use relive_trace::recording::Recording;
 use std::collections::{BTreeSet, HashSet};

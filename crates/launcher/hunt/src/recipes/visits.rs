@@ -147,12 +147,12 @@ impl<'a> Visits<'a> {
     }
 
     /// Moves those of `ranked` to the front that seem to be on the line of `place`, and then those in its function. An edit
-    /// elsewhere can add thousands of visits before them.
-    fn surveyed<'b>(&self, mut ranked: Vec<&'b Named>, place: &Place) -> Vec<&'b Named> {
+    /// elsewhere can add thousands of visits before them. If several lines have that text, one visit of each comes first.
+    fn surveyed<'b>(&self, ranked: Vec<&'b Named>, place: &Place) -> Vec<&'b Named> {
         let deadline = Instant::now() + SURVEY_TIME;
         let replay_of = |it: &Location| (it.process, if it.ticket.is_some() { None } else { Some(it.call) });
         let mut left: Vec<Location> = ranked.iter().take(SURVEYED_MAX).map(|it| it.visit.location).collect();
-        let mut on_line = HashSet::new();
+        let mut on_line = HashMap::new();
         let mut in_function = HashSet::new();
         while let Some(replay) = left.first().map(replay_of)
             && on_line.is_empty()
@@ -163,18 +163,26 @@ impl<'a> Visits<'a> {
             let mut locations: Vec<Location> = left.extract_if(.., |it| replay_of(it) == replay).collect();
             locations.sort_by_key(|it| (it.ticket, it.count));
             let result = survey(replayer, &locations, deadline, &mut |index, frame| match Place::of(&frame) {
-                Some(now) if place.is_same_line(&now) => _ = on_line.insert(locations[index]),
+                Some(now) if place.is_same_line(&now) => _ = on_line.insert(locations[index], now.line),
                 Some(now) if place.is_same_function(&now) => _ = in_function.insert(locations[index]),
                 _ => {}
             });
             log::debug!("{} of {} visits seem to be on the line: {result:?}", on_line.len(), locations.len());
         }
-        ranked.sort_by_cached_key(|it| [&on_line, &in_function].map(|found| !found.contains(&it.visit.location)));
-        ranked
+        let mut lines = HashSet::new();
+        let mut classes = Vec::new();
+        for named in ranked {
+            let line = on_line.get(&named.visit.location);
+            let is_first = line.is_some_and(|line| lines.insert(line));
+            classes.push(([!is_first, line.is_none(), !in_function.contains(&named.visit.location)], named));
+        }
+        classes.sort_by_key(|&(class, _)| class);
+        classes.into_iter().map(|(_, named)| named).collect()
     }
 
     /// A visit on the line of `wanted`, or else those in its function, and a description. `None` if it has no line. Besides
-    /// visits with the same activity, those count that `may_stand_in`.
+    /// visits with the same activity, those count that `may_stand_in`. If the line has moved within its function, each line
+    /// with its text may be the one, and has a visit.
     pub(super) fn on_line(
         &self,
         program: &str,
@@ -187,12 +195,25 @@ impl<'a> Visits<'a> {
         let mut in_function = Vec::new();
         let others = ranked.split_off(ranked.len().min(1));
         let others = std::iter::once_with(|| self.with_lines(self.surveyed(others, place))).flatten();
-        for (&visit, name) in self.with_lines(ranked).chain(others) {
+        let mut alike: Vec<(Visit, Place)> = Vec::new();
+        for (index, (&visit, name)) in self.with_lines(ranked).chain(others).enumerate() {
             match name.place {
-                Some(now) if place.is_same_line(&now) => return Some((vec![visit], moved(place, Some(&now)))),
+                Some(now) if place.is_same_line(&now) && now.offset == place.offset => {
+                    return Some((vec![visit], moved(place, Some(&now))));
+                }
+                Some(now) if place.is_same_line(&now) && alike.iter().all(|(_, it)| it.line != now.line) => {
+                    alike.push((visit, now));
+                }
+                // The survey may put the line of the likeliest visit first again.
+                _ if !alike.is_empty() && index > alike.len() => break,
                 Some(now) if place.is_same_function(&now) => in_function.push(visit),
                 _ => {}
             }
+        }
+        alike.sort_by_key(|(_, now)| now.offset.abs_diff(place.offset));
+        if let Some((_, nearest)) = alike.first() {
+            let others = if alike.len() > 1 { " or a line like it" } else { "" };
+            return Some((alike.iter().map(|it| it.0).collect(), moved(place, Some(nearest)) + others));
         }
         in_function.truncate(NEARBY_LOOKUPS);
         let text = if in_function.is_empty() { place.to_string() } else { moved(place, None) };

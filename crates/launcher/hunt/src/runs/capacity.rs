@@ -101,6 +101,10 @@ impl Capacity {
         };
     }
 
+    pub(crate) fn has_seen_sharing(&self) -> bool {
+        matches!(self.sharing, Sharing::Something(_))
+    }
+
     pub(crate) fn note_collision(&mut self, shared: Shared) {
         self.sharing = Sharing::Collision(shared);
     }

@@ -68,6 +68,9 @@ impl Hunt<'_> {
             (Ok(false), Some(shared)) => {
                 self.summary.collision =
                     Some(format!("run {}, which {}", found.run, found.identity.describe(&self.summary.usual)));
+                if self.summary.capacity.has_seen_sharing() {
+                    self.summary.passed_sharing = self.summary.passed;
+                }
                 self.summary.capacity.note_collision(shared);
                 Ok(None)
             }

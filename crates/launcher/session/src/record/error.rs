@@ -1,6 +1,6 @@
 //! Why a recording fails, and what the user can do about it.
 
-use crate::mpi::NestedJob;
+use relive_mpi::NestedJob;
 use relive_processes::cpu_features::BelowLevel;
 use relive_processes::{file_limit, launch};
 use rustix::io::Errno;

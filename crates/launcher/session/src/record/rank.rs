@@ -1,9 +1,9 @@
 //! What the recording of an MPI rank adds to that of a program.
 
 use super::RecordOptions;
-use crate::mpi::{self, Keeper, Member, files};
 use relive_binaries::ordered_accesses::Declared;
 use relive_control_block::control_block::ControlBlock;
+use relive_mpi::{self as mpi, Keeper, Member, files};
 use relive_processes::binary_id;
 use relive_trace::control::rank::{Rank, option};
 use relive_trace::manifest::{self, Level, Manifest};

@@ -4,9 +4,9 @@
 mod go_test;
 
 use super::RecordOptions;
-use crate::mpi::without_memory_hooks;
 use relive_control_block::control_block::ControlBlock;
 use relive_control_block::limits;
+use relive_mpi::without_memory_hooks;
 use relive_processes::launch::loading::{NotLoaded, loader_error};
 use relive_processes::launch::supervise::Outcome;
 use relive_processes::launch::{self, Runtime, signals};

@@ -2,10 +2,10 @@
 
 use super::hangs::{self, HangWatch};
 use super::{Cut, RecordOptions, closing};
-use crate::mpi::NestedJob;
 use relive_control_block::Service;
 use relive_control_block::control_block::ControlBlock;
 use relive_control_block::limits::{self, Limit, Limits};
+use relive_mpi::NestedJob;
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::{Outcome, SupervisedChild, Woken};
 use relive_processes::{procfs, syscalls};

@@ -330,7 +330,7 @@ impl<'a> ReportContext<'a> {
             turn::WAITING => format!("waits in {} {}", kind_name(slot.kind.load(Relaxed)), self.awaited(slot)),
             turn::BLOCKED => "is blocked".to_owned(),
             turn::SUSPENDED => "is switched out".to_owned(),
-            turn::IN_MPI => format!("is in {}", crate::mpi::function_name(slot.mpi_function.load(Relaxed))),
+            turn::IN_MPI => format!("is in {}", relive_mpi::function_name(slot.mpi_function.load(Relaxed))),
             turn::TIMED_WAIT => "waits for other threads to catch up after a timed wait".to_owned(),
             turn::PARKED => "has reached the end of the recording".to_owned(),
             _ => "is stopped at a divergence".to_owned(),

@@ -5,7 +5,7 @@
 
 use super::ending::{Ending, Run};
 use super::watchdog::records;
-use crate::mpi::{Activity, Board, JobTrace, Member, Stage, Status, function_name};
+use relive_mpi::{Activity, Board, JobTrace, Member, Stage, Status, function_name};
 use relive_mpi_table::Class;
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::procfs;

@@ -127,7 +127,7 @@ impl Selection {
     /// Returns how the selected process, or else the first one, ended in the recording, if that is known.
     pub(super) fn recorded(&self, recording: &Recording) -> Option<Outcome> {
         // After `MPI_Abort`, the MPI launcher and the rank itself race to end the process.
-        if let Some((code, _)) = crate::mpi::abort_of(recording)
+        if let Some((code, _)) = relive_mpi::abort_of(recording)
             && self.only.is_none()
         {
             return Some(Outcome::Exited(code & 0xFF));

@@ -141,6 +141,18 @@ fn a_stall_outlasts_a_longer_sleep_and_a_variation_comes_again() {
     }
 }
 
+#[test(full)]
+fn a_line_is_not_taken_for_another_with_its_text() {
+    let sandbox = Sandbox::new();
+    let text = source("again/twins.c");
+    build(&sandbox, "twins.c", &text);
+    assert!(has_recipe(&sandbox, "./program"));
+    // The added call gives the first of the two lines the number that the second had.
+    build(&sandbox, "twins.c", &text.replace("// <edit>", "\nwrite(ends[1], \"\", 0);"));
+    let result = expect(&sandbox, "found -n 20 ./program", 66);
+    assert!(result["again"]["places"][0]["place"].as_str().unwrap().contains("twins.c:16 (was line 15)"), "{result}");
+}
+
 #[test(long)]
 fn a_stall_is_found_again_in_an_edited_script() {
     needs::PYTHON.require();

@@ -62,6 +62,13 @@ fn a_collision_is_no_finding_and_does_not_hide_one() {
 }
 
 #[test(full)]
+fn a_rare_failure_beside_harmless_sharing_is_no_success() {
+    let script = "echo >>log; sleep 0.05; test $(wc -l <log) -lt 12 || ! mkdir once";
+    let run = shell(&Sandbox::new(), &format!("$RELIVE hunt -n 20 -j 2 --max-stall 0 sh -c '{script}'"));
+    assert!(run.status == Some(125) && run.stderr.contains("the dropped failure may be the program's own"), "{run:?}");
+}
+
+#[test(full)]
 fn checks_do_not_meet() {
     let (status, result) = hunt(&Sandbox::new(), "-n 12 -j 4 --check 'mkdir work && sleep 0.05 && rmdir work' true");
     assert_eq!(status, Some(0), "{result}");

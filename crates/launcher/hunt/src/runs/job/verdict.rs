@@ -1,11 +1,11 @@
 //! Reads how a recorded run has ended, and whether that says anything about the program.
 
 use super::{Job, Progress};
-use crate::runners::KnownSigns;
 use crate::runs::trouble::Finished;
 use crate::{Failure, HuntError, HuntOptions, NoTest};
+use relive_mpi::JobTrace;
 use relive_processes::launch::supervise::Outcome;
-use relive_session::mpi::JobTrace;
+use relive_runners::KnownSigns;
 use relive_trace::interference;
 use relive_trace::job::{rank_folder, ranks_in};
 use relive_trace::manifest::{self, Chaos, Hang, Manifest, State};
@@ -94,7 +94,10 @@ impl Job {
         };
         if !options.allows_no_tests {
             let by_processes = self.manifest.as_ref().and_then(|manifest| NoTest::in_manifest(manifest, status));
-            if let Some(no_test) = NoTest::in_output(&self.files, options.command, status, signs)?.or(by_processes) {
+            if let Some(no_test) =
+                NoTest::in_output(&self.files.output(), &self.files.trace(), options.command, status, signs)?
+                    .or(by_processes)
+            {
                 return Err(HuntError::NoTest(no_test));
             }
         }

@@ -1,7 +1,7 @@
 //! Reports of divergences in the MPI calls of a rank.
 
 use super::{Remedy, Report, ReportContext, has_parallel_threads};
-use crate::mpi::function_name;
+use relive_mpi::function_name;
 use relive_trace::control::Divergence;
 use relive_trace::control::rank::likely;
 use relive_trace::recording::Recording;

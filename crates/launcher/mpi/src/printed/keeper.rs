@@ -19,7 +19,7 @@ const REST_FACTOR: u32 = 50;
 
 /// The output of a rank that is being recorded.
 #[derive(Debug)]
-pub(crate) struct Keeper {
+pub struct Keeper {
     shared: Arc<ControlBlock>,
     thread: Option<JoinHandle<io::Result<()>>>,
 }
@@ -27,7 +27,10 @@ pub(crate) struct Keeper {
 impl Keeper {
     /// Makes the runtime copy the output, and keeps its hashes in the rank's `folder`. Returns `None` as
     /// [`Printed::start`] does.
-    pub(crate) fn start(shared: &Arc<ControlBlock>, folder: &Path) -> io::Result<Option<Self>> {
+    ///
+    /// # Errors
+    /// If the copies or the thread cannot be created.
+    pub fn start(shared: &Arc<ControlBlock>, folder: &Path) -> io::Result<Option<Self>> {
         let Some(printed) = Printed::start(&shared.control().rank)? else { return Ok(None) };
         let (own, folder) = (Arc::clone(shared), folder.to_owned());
         shared.control().rank.output_hashes.store(hashes::KEPT, Release);
@@ -37,7 +40,10 @@ impl Keeper {
     }
 
     /// Stores the hashes for the last time. A replay expects all of them once the manifest has the rank's outcome.
-    pub(crate) fn finish(mut self) -> io::Result<()> {
+    ///
+    /// # Errors
+    /// If they cannot be written.
+    pub fn finish(mut self) -> io::Result<()> {
         self.stop(hashes::COMPLETE)
     }
 

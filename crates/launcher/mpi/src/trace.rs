@@ -50,12 +50,12 @@ pub struct Calls {
 }
 
 /// The name of the MPI function with this id.
-pub(crate) fn function_name(id: u32) -> String {
+pub fn function_name(id: u32) -> String {
     relive_mpi_table::find_by_id(id).map_or("an MPI function".to_owned(), |entry| entry.to_string())
 }
 
 /// The error code and the time of the first `MPI_Abort` in a recording.
-pub(crate) fn abort_of(recording: &Recording) -> Option<(i32, u64)> {
+pub fn abort_of(recording: &Recording) -> Option<(i32, u64)> {
     recording.threads().filter_map(|thread| thread.mpi.as_ref()?.abort()).min_by_key(|&(_, time)| time)
 }
 
@@ -92,7 +92,7 @@ pub fn derived_folder(rank_folder: &Path) -> PathBuf {
 }
 
 /// The prefix of a derived trace that is still being recorded; the id of its recorder follows.
-pub(crate) const DERIVING: &str = "deriving.";
+pub const DERIVING: &str = "deriving.";
 
 /// Keeps a derived trace whose recorder the MPI launcher killed after the rank had reached its end. Like any trace, it
 /// is valid even though it was not completed.
@@ -308,7 +308,7 @@ impl JobTrace {
     }
 
     /// The rank that failed first, if it called `MPI_Abort` or `exit`.
-    pub(crate) fn ended_the_job(&self) -> Option<u32> {
+    pub fn ended_the_job(&self) -> Option<u32> {
         let (rank, calls) = self.failed_first()?;
         let has_exited = !calls.is_inside && matches!(self.outcome(rank), Some(Outcome::Exited(_)));
         (calls.abort.is_some() || has_exited).then_some(rank)

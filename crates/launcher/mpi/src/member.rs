@@ -110,7 +110,7 @@ impl Member {
     }
 
     /// How many ranks on this host share one processor, rounded up.
-    pub(crate) fn ranks_per_processor(&self) -> u32 {
+    pub fn ranks_per_processor(&self) -> u32 {
         // The launcher may have bound this rank to one processor, so use the parent's affinity mask.
         local_ranks().min(self.size).div_ceil(sched_getaffinity(getppid()).map_or(1, |set| set.count()).max(1)).max(1)
     }
@@ -133,14 +133,14 @@ pub(super) fn has_prefix(name: &OsStr, prefixes: &[&str]) -> bool {
 }
 
 /// The `recorded` environment of a rank, with the variables of the present launcher in place of the recorded one's.
-pub(crate) fn environment_for_replay(recorded: Vec<(OsString, OsString)>) -> Vec<(OsString, OsString)> {
+pub fn environment_for_replay(recorded: Vec<(OsString, OsString)>) -> Vec<(OsString, OsString)> {
     let present = launch::own_environment().into_iter().filter(|(name, _)| has_prefix(name, &LAUNCHER_PREFIXES));
     recorded.into_iter().filter(|(name, _)| !has_prefix(name, &LAUNCHER_PREFIXES)).chain(present).collect()
 }
 
 /// Adjusts `environment` for recording a rank's self-contained trace. The MPI libraries must not hook `munmap` to cache
 /// registered memory, because the system calls of the runtime's heap bypass these hooks.
-pub(crate) fn without_memory_hooks(mut environment: Vec<(OsString, OsString)>) -> Vec<(OsString, OsString)> {
+pub fn without_memory_hooks(mut environment: Vec<(OsString, OsString)>) -> Vec<(OsString, OsString)> {
     const SETTINGS: [(&str, &str); 3] =
         [("UCX_MEM_EVENTS", "no"), ("OMPI_MCA_memory", "^patcher"), ("FI_MR_CACHE_MONITOR", "disabled")];
     environment.retain(|(name, _)| !SETTINGS.iter().any(|(set, _)| name == set));

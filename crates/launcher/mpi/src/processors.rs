@@ -17,7 +17,7 @@ fn count(list: &str) -> Option<u32> {
 }
 
 /// The processors of this process.
-pub(crate) fn present() -> Option<Processors> {
+pub fn present() -> Option<Processors> {
     let mask = sched_getaffinity(None).ok()?;
     let allowed = (0..CpuSet::MAX_CPU).filter(|&number| mask.is_set(number)).map(|number| number as u32).collect();
     let online = count("online").unwrap_or(mask.count());
@@ -29,7 +29,8 @@ fn changed(manifest: &Manifest) -> Option<(&Processors, Processors)> {
     manifest.mpi.as_ref()?.processors.as_ref().zip(present()).filter(|(recorded, present)| *recorded != present)
 }
 
-pub(crate) fn install(manifest: &Manifest, shown: &rank::Processors) {
+/// Makes the runtime show the recorded processors to the rank, if this host has others.
+pub fn install(manifest: &Manifest, shown: &rank::Processors) {
     let Some((recorded, present)) = changed(manifest) else { return };
     shown.online.store(recorded.online, Relaxed);
     shown.configured.store(recorded.configured, Relaxed);
@@ -43,7 +44,7 @@ pub(crate) fn install(manifest: &Manifest, shown: &rank::Processors) {
 }
 
 /// LLVM's OpenMP runtime asks the kernel itself, so it has to be told its number of threads.
-pub(crate) fn add_thread_count(manifest: &Manifest, environment: &mut Vec<(OsString, OsString)>) {
+pub fn add_thread_count(manifest: &Manifest, environment: &mut Vec<(OsString, OsString)>) {
     const NAME: &str = "OMP_NUM_THREADS";
     let mut names = manifest.libraries.iter().filter_map(|library| library.path.as_path().file_name()?.to_str());
     if let Some((recorded, _)) = changed(manifest)

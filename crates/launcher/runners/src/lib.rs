@@ -2,20 +2,20 @@
 //!
 //! A run is refused only if a runner in its process tree says that it ran nothing, and none says that it ran something.
 //! Any other output is taken to come from the program under test.
+#![forbid(unsafe_code)]
 
 mod patterns;
 mod table;
-pub(crate) mod test_programs;
 mod tree;
 
-pub(crate) use tree::KnownSigns;
+pub use tree::KnownSigns;
 
-use crate::runs::files::RunFiles;
 use relive_processes::program_names::Kind;
 use relive_trace::manifest::Manifest;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 use table::{RUNNERS, Runner};
 use tree::{Recorded, Tree};
 
@@ -38,27 +38,31 @@ impl NoTest {
     }
 
     /// Judges a run that has exited with `status` by its processes, for runners that were told to print no summary.
-    pub(crate) fn in_manifest(manifest: &Manifest, status: u8) -> Option<Self> {
+    pub fn in_manifest(manifest: &Manifest, status: u8) -> Option<Self> {
         let program = manifest.program.path.as_path().file_name().unwrap_or_default().to_string_lossy();
         let is_alone = status == 0 && manifest.files.len() == 1 && Kind::TestStarter.includes(&program);
         is_alone.then(|| Self { runner: program.into_owned(), evidence: "it started no process".to_owned() })
     }
 
-    /// Judges a run of `command` that has exited with `status` by its output.
-    pub(crate) fn in_output(
-        files: &RunFiles,
+    /// Judges a run of `command` that has exited with `status` by the files of its `output`.
+    ///
+    /// # Errors
+    /// If those cannot be read.
+    pub fn in_output(
+        output: &[PathBuf],
+        trace: &Path,
         command: &[OsString],
         status: u8,
         known: &KnownSigns,
     ) -> io::Result<Option<Self>> {
         let mut bytes = Vec::new();
-        for path in files.output() {
+        for path in output {
             if File::open(path)?.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes)? as u64 == OUTPUT_BYTES_MAX {
                 return Ok(None);
             }
             bytes.push(b'\n');
         }
-        let tree = Recorded { trace: &files.trace(), known };
+        let tree = Recorded { trace, known };
         Ok(Run::new(&String::from_utf8_lossy(&bytes), command, status, &tree).judge())
     }
 }

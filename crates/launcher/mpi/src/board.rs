@@ -27,7 +27,7 @@ const STALE: Duration = Duration::from_hours(168);
 
 /// How far a rank's replay has progressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Stage {
+pub enum Stage {
     /// The rank has recorded MPI calls left.
     #[default]
     Running,
@@ -39,7 +39,7 @@ pub(crate) enum Stage {
 
 /// Whether a rank can make progress by itself. Later variants are stronger evidence that it cannot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Activity {
+pub enum Activity {
     /// The rank makes progress, or its own watchdog is responsible for it.
     #[default]
     Busy,
@@ -53,13 +53,16 @@ pub(crate) enum Activity {
 
 /// The status that a rank publishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Status {
-    pub(crate) stage: Stage,
-    pub(crate) activity: Activity,
-    /// Unless the rank is busy: the sum of its events and MPI calls. The next field describes where it waits.
-    pub(crate) progress: u64,
+pub struct Status {
+    /// How far its replay is.
+    pub stage: Stage,
+    /// Whether it runs or waits.
+    pub activity: Activity,
+    /// Unless the rank is busy: the sum of its events and MPI calls.
+    pub progress: u64,
+    /// Unless the rank is busy: where it waits.
     #[serde(rename = "place")]
-    pub(crate) location: String,
+    pub location: String,
 }
 
 /// The status files of one replay.
@@ -106,14 +109,15 @@ impl Board {
         let _ = private_folder::create_all(&self.folder);
     }
 
-    pub(crate) fn publish(&self, rank: u32, status: &Status) {
+    /// Replaces the status of `rank` in one step.
+    pub fn publish(&self, rank: u32, status: &Status) {
         self.create();
         let (fresh, text) = (self.folder.join(format!("{rank}.new")), serde_json::to_vec(status).unwrap_or_default());
         let _ = fs::write(&fresh, text).and_then(|()| fs::rename(&fresh, self.folder.join(rank.to_string())));
     }
 
     /// The status of each rank; `None` for one that is invisible.
-    pub(crate) fn statuses(&self) -> impl Iterator<Item = Option<Status>> {
+    pub fn statuses(&self) -> impl Iterator<Item = Option<Status>> {
         (0..self.size).map(|rank| serde_json::from_slice(&fs::read(self.folder.join(rank.to_string())).ok()?).ok())
     }
 

@@ -67,7 +67,8 @@ impl Spool {
         Ok(Some(spool))
     }
 
-    pub(crate) fn install(&self, shared: &rank::Spool) {
+    /// Tells the runtime where the files are.
+    pub fn install(&self, shared: &rank::Spool) {
         share(&self.folder, &shared.folder);
         if let Some((file, _)) = &self.kept {
             share(file, &shared.kept);
@@ -84,7 +85,7 @@ impl Spool {
     }
 
     /// Publishes whether the rank waits, and ends waits that no rank can end, until the sender of `stop` is dropped.
-    pub(crate) fn supervise(&self, shared: &ControlBlock, stop: &Receiver<()>) {
+    pub fn supervise(&self, shared: &ControlBlock, stop: &Receiver<()>) {
         let shared = &shared.control().rank.spool;
         let (mut own, mut finished) = (Status::default(), 0);
         let (mut seen, mut since) = (Vec::new(), Instant::now());

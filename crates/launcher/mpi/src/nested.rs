@@ -24,7 +24,7 @@ pub struct NestedJob {
 
 impl NestedJob {
     /// Whether the recorded process `pid` is a launcher that will start ranks as its own descendants.
-    pub(crate) fn is_started_by(pid: u32) -> bool {
+    pub fn is_started_by(pid: u32) -> bool {
         // Slurm's daemons start the tasks of srun, which is recorded like any other client.
         let is_srun = || words_of(pid, "cmdline").first().is_some_and(|word| Path::new(word).ends_with("srun"));
         !matches!(Launcher::of_recorded(pid), Ok(None)) && !is_srun()

@@ -1,6 +1,6 @@
 //! The options of the MPI launchers, by which relive knows where a program begins on their command lines.
 
-use crate::mpi::JobError;
+use crate::JobError;
 use std::ffi::{OsStr, OsString};
 use std::ops::Range;
 use std::path::Path;

@@ -36,7 +36,7 @@ pub(super) trait Tree {
 
 /// The signs that a hunt has looked for. All its runs have the same command, so one search for each is enough.
 #[derive(Debug, Default)]
-pub(crate) struct KnownSigns(RefCell<HashMap<Sign, bool>>);
+pub struct KnownSigns(RefCell<HashMap<Sign, bool>>);
 
 /// The processes in the trace of a run, or of its ranks.
 pub(super) struct Recorded<'a> {

@@ -6,7 +6,7 @@
 
 mod keeper;
 
-pub(crate) use keeper::Keeper;
+pub use keeper::Keeper;
 
 use super::member::{LAUNCHER_PREFIXES, has_prefix};
 use relive_processes::launch;
@@ -36,7 +36,8 @@ type Hashes = [u32; 2];
 
 /// How much of the output must be equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Extent {
+pub enum Extent {
+    /// Both streams, to their ends.
     All,
     /// Standard error may have further lines. A derived recording also sees what libc writes there by a system call.
     Recorded,
@@ -48,11 +49,14 @@ pub(crate) enum Extent {
 
 /// The copies of a rank's two streams.
 #[derive(Debug)]
-pub(crate) struct Printed([File; 2]);
+pub struct Printed([File; 2]);
 
 impl Printed {
     /// Makes the runtime copy the output. Returns `None` if the limit on file size forbids that.
-    pub(crate) fn start(rank: &Rank) -> io::Result<Option<Self>> {
+    ///
+    /// # Errors
+    /// If the files for the copies cannot be created.
+    pub fn start(rank: &Rank) -> io::Result<Option<Self>> {
         if file_limit()[0] < OUTPUT_BYTES_MAX {
             return Ok(None);
         }
@@ -90,13 +94,10 @@ impl Printed {
     }
 
     /// Describes the first difference from the recording in `folder`, which is in this `format`.
-    pub(crate) fn difference(
-        self,
-        rank: &Rank,
-        folder: &Path,
-        format: u32,
-        extent: Extent,
-    ) -> io::Result<Option<String>> {
+    ///
+    /// # Errors
+    /// If the copies or the recorded hashes cannot be read.
+    pub fn difference(self, rank: &Rank, folder: &Path, format: u32, extent: Extent) -> io::Result<Option<String>> {
         let varying = Varying::of_this_launch(format);
         let count = if extent == Extent::Start { 1 } else { STREAMS.len() };
         for (number, (name, stream)) in STREAMS.into_iter().enumerate().take(count) {

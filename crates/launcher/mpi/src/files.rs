@@ -22,13 +22,16 @@ use std::time::SystemTime;
 const RANKS_MAX: u32 = 64;
 
 /// Lets the runtime open `file` by the path in `shared`.
-pub(crate) fn share(file: &File, shared: &[AtomicU8; COPY_PATH_BYTES]) {
+pub fn share(file: &File, shared: &[AtomicU8; COPY_PATH_BYTES]) {
     let path = procfs::descriptor_path(std::process::id(), file.as_raw_fd());
     shared.iter().zip(path.bytes()).for_each(|(to, byte)| to.store(byte, Relaxed));
 }
 
 /// Makes the rank list its files in its `folder`, as long as the result stays open.
-pub(crate) fn start_list(folder: &Path, shared: &[AtomicU8; COPY_PATH_BYTES]) -> io::Result<File> {
+///
+/// # Errors
+/// If the list cannot be created.
+pub fn start_list(folder: &Path, shared: &[AtomicU8; COPY_PATH_BYTES]) -> io::Result<File> {
     private_folder::create_file(&folder.join(NAME)).inspect(|file| share(file, shared))
 }
 
@@ -40,7 +43,7 @@ fn version_of(path: &Path) -> Option<[u64; 2]> {
 }
 
 /// Appends to the list in a rank's `folder` the present state of the files that the rank has written.
-pub(crate) fn note_end(folder: &Path) {
+pub fn note_end(folder: &Path) {
     let Ok(list) = fs::read(folder.join(NAME)) else { return };
     let time_ns = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64;
     let (mut rest, mut added) = (list.as_slice(), Vec::new());

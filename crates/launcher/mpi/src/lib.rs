@@ -6,7 +6,8 @@
 //! - [`Board`]: the status files that the relive processes of a replay share.
 //! - [`Spool`]: the files through which replaying ranks pass the payloads that their traces lack.
 //!
-//! [`crate::record::record_rank`] records one rank, and [`crate::replay::Replayer::run_rank`] replays one.
+//! The crate `session` records and replays one rank.
+#![forbid(unsafe_code)]
 
 mod board;
 mod error;
@@ -15,21 +16,21 @@ mod launcher;
 mod member;
 mod nested;
 mod printed;
-pub(crate) mod processors;
+pub mod processors;
 mod spool;
 mod trace;
 
 pub use board::Board;
-pub(crate) use board::{Activity, Stage, Status};
+pub use board::{Activity, Stage, Status};
 pub use error::JobError;
 pub use launcher::{Launcher, Output, Ran, find_program, has_started_launcher};
 pub use member::{Linked, Member, linked};
-pub(crate) use member::{environment_for_replay, without_memory_hooks};
+pub use member::{environment_for_replay, without_memory_hooks};
 pub use nested::NestedJob;
-pub(crate) use printed::{Extent, Keeper, Printed};
+pub use printed::{Extent, Keeper, Printed};
 pub use spool::Spool;
 pub use trace::{Calls, JobTrace, create_rank_folder, derived_folder, keep_unfinished};
-pub(crate) use trace::{DERIVING, abort_of, function_name};
+pub use trace::{DERIVING, abort_of, function_name};
 
 /// The empty file that marks a trace which was derived under `--allow-other-data`.
 pub const UNCHECKED: &str = "unchecked";
