@@ -6,6 +6,7 @@ pub(crate) mod visit;
 use crate::{ByChanges, ByInput, BySchedule, Cause, Made, Source};
 pub use inspect::{InspectError, compare};
 use relive_debuginfo::frames;
+use relive_debuginfo::names::Frame;
 use relive_store::process_tree;
 use relive_timeline::printable;
 use relive_trace::recording::Recording;
@@ -23,6 +24,15 @@ const CHANGES_SHOWN: usize = 2;
 const COMMAND_CHARACTERS_MAX: usize = 32;
 const GOROUTINES_MAX: usize = 4;
 const SECONDS_PER_DAY: u64 = 86_400;
+
+/// The user's line that has called the place of `site`. It tells apart the tests that share a helper.
+fn caller(site: &Site) -> Option<&Frame> {
+    let own = site.place.function.as_deref()?;
+    let mut callers = site.stack.iter().skip_while(|frame| frame.function.as_deref() != Some(own));
+    // A closure has the name of its function and more.
+    let is_other = |frame: &Frame| frame.function.as_ref().is_some_and(|name| !name.starts_with(own));
+    callers.find(|frame| frame.line.is_some() && !frames::is_system(frame) && is_other(frame))
+}
 
 /// A time in milliseconds, with at least two digits.
 pub fn length(time: Duration) -> String {
@@ -198,6 +208,7 @@ impl Report<'_> {
                 && !frames::is_system(&site.place)
             {
                 lines.push(format!("  {line:>4} | {text}"));
+                lines.extend(caller(site).map(|frame| format!("  called from {}", frames::describe(frame))));
             }
             if visit.kind == Kind::Input && visit.object == relive_trace::script::source::RANDOM as u64 {
                 let named =

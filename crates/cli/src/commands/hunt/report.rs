@@ -173,8 +173,11 @@ pub(super) fn keep_and_report(
     let is_hang = matches!(found.failure, Failure::Deadlock | Failure::Timeout);
     let replay = || limit.within(|| blocked::report(folder, Allow::default()));
     let replay = || is_hang.then(|| with_spinner("replaying the run that hung", options.quiet, replay)).transpose();
+    // Only the description of a timeout depends on that replay, which takes longer than the run.
+    let early = (found.failure != Failure::Timeout).then(|| show_failure(&found, None, options));
     let mut locks = replay();
-    let mut report = show_failure(&found, locks.as_ref().ok().and_then(Option::as_ref), options);
+    let mut report =
+        early.unwrap_or_else(|| show_failure(&found, locks.as_ref().ok().and_then(Option::as_ref), options));
     settings.again.inspect(|it| again::report_failure(it.recipe, found.failure, summary));
     let mut process = name_process(folder, locks.as_ref().ok().and_then(Option::as_ref), limit);
     process.iter().filter(|(number, ..)| *number != 0).for_each(|(_, sentence, _)| message::say(sentence));
