@@ -1,93 +1,64 @@
-//! `cargo xtask demo`: an introduction for newcomers.
-//!
-//! It shows a program whose output differs between runs, records one run, and replays that run several times.
+//! `cargo xtask demo`: builds relive, and lets it hunt, explain and replay the crash of `guests/demo/eviction.c`.
 
+use crate::prerequisites;
 use crate::run::{self, Failure, Outcome};
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
-/// Number of native runs to show. Two almost certainly differ.
-const PLAIN_RUNS: usize = 5;
-/// Maximum number of native runs, in case the first ones agree.
-const PLAIN_RUNS_MAX: usize = 50;
-/// Number of replays.
-const REPLAYS: usize = 5;
+const COMPILE: &str = "-g -pthread -o eviction";
+const SOURCE: &str = "guests/demo/eviction.c";
+pub(crate) const HUNT: &str = "hunt --why -o found -- ./eviction";
+/// The exit status of a hunt that has found a failure.
+pub(crate) const FOUND: i32 = 66;
+/// That of a replay that has repeated a SIGSEGV.
+const CRASHED: i32 = 139;
 
-/// Builds relive and the example, then runs the example natively, recorded and replayed.
 pub(crate) fn run() -> Outcome {
-    println!("Building relive …");
-    run::step(&mut run::cargo(&["build", "--quiet", "--release", "--package", "relive"]))?;
-    let target = run::target_folder()?;
-    let relive = target.join("release/relive");
-    let folder = target.join("demo");
-    let program = build_example(&folder)?;
-    let plain_differ = plain_runs(&program)?;
-    let recorded = record(&relive, &folder, &program)?;
-    replay(&relive, &folder, &recorded)?;
-    if !plain_differ {
-        println!("\n{PLAIN_RUNS_MAX} plain runs agreed: this machine seems to run only one thread at a time.");
-    }
-    println!("\nTry it: {} replay {} --gdb", relive.display(), folder.join("trace").display());
-    Ok(())
+    prerequisites::check(&["cc"])?;
+    println!("Building relive. The first time, that takes a few minutes.");
+    show(&build()?)
 }
 
-fn build_example(folder: &Path) -> Outcome<PathBuf> {
-    let failed = |cause| Failure::File { path: folder.to_owned(), cause };
-    if folder.exists() {
-        std::fs::remove_dir_all(folder).map_err(failed)?;
-    }
-    std::fs::create_dir_all(folder).map_err(failed)?;
-    let program = folder.join("race_to_print");
-    let source = run::root().join("guests/demo/race_to_print.c");
-    run::step(Command::new("cc").args(["-g", "-O1", "-pthread", "-o"]).arg(&program).arg(source))?;
-    Ok(program)
+/// Builds relive as `cargo install` does, and returns its path.
+pub(crate) fn build() -> Outcome<PathBuf> {
+    run::step(&mut run::cargo(&["build", "--release", "--locked", "--package", "relive"]))?;
+    Ok(run::target_folder()?.join("release/relive"))
 }
 
-/// Runs the program natively several times. Returns whether any two results differed.
-fn plain_runs(program: &Path) -> Outcome<bool> {
-    println!("\nPlain runs of guests/demo/race_to_print.c, four threads and one lock:");
-    let mut results = BTreeSet::new();
-    for run in 1..=PLAIN_RUNS_MAX {
-        let result = result_of(&mut Command::new(program))?;
-        println!("  run {run}     {result}");
-        results.insert(result);
-        if run >= PLAIN_RUNS && results.len() > 1 {
-            println!("  {} different results", results.len());
-            return Ok(true);
+/// Makes a fresh folder with the program `eviction`, and returns it.
+pub(crate) fn prepare() -> Outcome<PathBuf> {
+    let folder = run::target_folder()?.join("demo");
+    run::recreate(&folder)?;
+    run::step(Command::new("cc").args(COMPILE.split(' ')).arg(run::root().join(SOURCE)).current_dir(&folder))?;
+    Ok(folder)
+}
+
+/// Runs the demo with this binary.
+pub(crate) fn show(relive: &Path) -> Outcome {
+    println!("\n{SOURCE} is a cache that crashes now and then.\n$ cc {COMPILE} {SOURCE}");
+    let folder = prepare()?;
+    for (purpose, arguments, status) in [
+        ("A hunt tries schedules until the program fails, and then finds what the failure needs.", HUNT, FOUND),
+        ("The trace alone shows where the null pointer came from.", "why found", FOUND),
+        ("Every replay has the same crash.", "replay found", CRASHED),
+    ] {
+        println!("\n{purpose}\n$ relive {arguments}");
+        let mut command = Command::new(relive);
+        command.args(arguments.split(' ')).current_dir(&folder).stdin(Stdio::null());
+        let line = run::line_of(&command);
+        let ended = command.status().map_err(|cause| Failure::Start { line: line.clone(), cause })?;
+        if ended.code() != Some(status) {
+            return Err(Failure::Other(format!(
+                "`{line}` did not exit with {status}; `{} doctor` checks this machine",
+                relive.display()
+            )));
         }
     }
-    Ok(false)
-}
-
-fn record(relive: &Path, folder: &Path, program: &Path) -> Outcome<String> {
-    println!("\nrelive record -o trace -- ./race_to_print");
-    let mut command = Command::new(relive);
-    command.current_dir(folder).args(["record", "-o", "trace", "--"]).arg(program);
-    let result = result_of(&mut command)?;
-    println!("  recorded  {result}");
-    Ok(result)
-}
-
-fn replay(relive: &Path, folder: &Path, recorded: &str) -> Outcome {
-    println!("\nrelive replay trace, {REPLAYS} times:");
-    for replay in 1..=REPLAYS {
-        let result = result_of(Command::new(relive).current_dir(folder).args(["replay", "trace"]))?;
-        println!("  replay {replay}  {result}");
-        if result != recorded {
-            return Err(Failure::Other(format!("replay {replay} differs from the recording")));
-        }
-    }
-    println!("  all {REPLAYS} as recorded");
+    println!(
+        "\nTo go forwards and backwards in gdb: {} replay --gdb {}",
+        relive.display(),
+        folder.join("found").display()
+    );
+    println!("To install relive: cargo install --locked --path crates/cli");
     Ok(())
-}
-
-/// Runs `command` and returns the single line that the example prints.
-fn result_of(command: &mut Command) -> Outcome<String> {
-    let output = run::capture(command)?;
-    if !output.status.success() {
-        eprint!("{}", String::from_utf8_lossy(&output.stderr));
-        return Err(Failure::Step { line: run::line_of(command), status: output.status });
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
 }

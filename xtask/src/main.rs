@@ -15,6 +15,7 @@ mod dist;
 mod distros;
 mod field;
 mod picture;
+mod prerequisites;
 mod released;
 mod run;
 mod setup;
@@ -30,14 +31,14 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
-  demo     build everything, record the bundled example, replay it five times
+  demo     build relive, and let it hunt, explain and replay a crash
   test     run the quick tests, and install nothing; test --full runs every check; test --help says more
   setup    only install what the tests need (Debian packages of xtask/packages.txt, and ruff); under
            RELIVE_LONG=1 also real MPI programs (xtask/packages_long.txt), MPICH 5, Open MPI 5 and code-server;
            setup --bench also what benchmarks compare with (xtask/packages_bench.txt)
   tidy     only check the project's own rules
   site     build the manual as a site in target/site/book, and check its links
-  picture  run the README's hunt, and draw its report in docs/hunt.svg
+  picture  run the demo's hunt, and draw its report in docs/hunt.svg
   dist     build a .deb, a tarball and a .vsix under target/dist; dist --tarball builds only the tarball;
            dist --check also checks all three, and `cargo install`; --oldest-glibc builds against glibc 2.34
   distros  run the tests on glibc 2.34, Debian 13 and Debian unstable; distros --help says more

@@ -1,35 +1,49 @@
-//! `cargo xtask picture`: runs the README's hunt, and draws what it prints as a terminal.
+//! `cargo xtask picture`: runs the demo's hunt in a terminal, and draws its report.
+//!
+//! The picture leaves out the positions, which mean nothing without the trace, and the lines after the comparison.
 
+use crate::demo::{self, FOUND, HUNT};
 use crate::run::{self, Failure, Outcome};
+use regex_lite::Regex;
 use std::fmt::Write;
 use std::process::Command;
 
-const HUNT: &str = "hunt --why -o found -- ./eviction";
-/// The exit status of a hunt that has found a failure.
-const FOUND: i32 = 66;
-/// Longer lines wrap, as in a terminal.
-const COLUMNS: usize = 156;
+/// The picture is then 800 pixels wide.
+const COLUMNS: usize = 97;
 // Sizes in pixels, for a font of 13.
 const COLUMN_WIDTH: usize = 8;
 const ROW_HEIGHT: usize = 18;
-const MARGIN: usize = 14;
+const MARGIN: usize = 12;
 
 /// Writes `docs/hunt.svg`.
 pub(crate) fn run() -> Outcome {
-    run::step(&mut run::cargo(&["build", "--quiet", "--release", "--package", "relive"]))?;
-    let target = run::target_folder()?;
-    let folder = target.join("picture");
-    run::recreate(&folder)?;
-    let source = run::root().join("guests/demo/eviction.c");
-    run::step(Command::new("cc").args(["-g", "-pthread", "-o", "eviction"]).arg(source).current_dir(&folder))?;
-    let hunted = run::capture(Command::new(target.join("release/relive")).args(HUNT.split(' ')).current_dir(&folder))?;
-    // The picture must not depend on where the checkout is.
-    let report = String::from_utf8_lossy(&hunted.stderr).replace(&format!("{}/", folder.display()), "");
-    if hunted.status.code() != Some(FOUND) {
-        return Err(Failure::Other(format!("the hunt found no failure:\n{report}")));
-    }
+    let (relive, folder) = (demo::build()?, demo::prepare()?);
+    // relive fits its comparison to the terminal, and draws no progress on a dumb one.
+    let line = format!("stty cols {COLUMNS} rows 50; TERM=dumb NO_COLOR=1 \"$RELIVE\" {HUNT}");
+    let mut script = Command::new("script");
+    let hunted = run::capture(script.args(["-qec", &line, "/dev/null"]).env("RELIVE", relive).current_dir(folder))?;
+    let report = String::from_utf8_lossy(&hunted.stdout);
+    let Some((shown, _)) = report.split_once("relive: to check a fix") else {
+        return Err(Failure::Other(format!("the hunt explained no failure:\n{report}")));
+    };
+    assert_eq!(hunted.status.code(), Some(FOUND));
+    let shown = Regex::new(r" +\[\d+:[0-9a-f]+\]").expect("a valid pattern").replace_all(shown, "");
     let path = run::root().join("docs/hunt.svg");
-    std::fs::write(&path, draw(&format!("$ relive {HUNT}\n{report}"))).map_err(run::at(&path))
+    std::fs::write(&path, draw(&format!("$ relive {HUNT}\n{shown}"))).map_err(run::at(&path))
+}
+
+/// Breaks a long line at blanks, and indents its rest.
+fn wrap(line: &str) -> Vec<String> {
+    let mut rows = vec![String::new()];
+    for word in line.split_inclusive(' ') {
+        let row = rows.last_mut().expect("there is a first row");
+        if row.chars().count() + word.trim_end().chars().count() > COLUMNS {
+            rows.push(format!("          {word}"));
+        } else {
+            row.push_str(word);
+        }
+    }
+    rows
 }
 
 fn draw(text: &str) -> String {
@@ -38,9 +52,9 @@ fn draw(text: &str) -> String {
     for line in text.lines() {
         let stands_out = line.starts_with('$') || line.starts_with("relive: >");
         let colour = if stands_out { "#ffd866" } else { "#e6edf3" };
-        for part in line.chars().collect::<Vec<char>>().chunks(COLUMNS) {
+        for part in wrap(line) {
             baseline += ROW_HEIGHT;
-            let row = String::from_iter(part).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+            let row = part.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
             let _ = writeln!(
                 rows,
                 r#"<text x="{MARGIN}" y="{baseline}" fill="{colour}" xml:space="preserve">{row}</text>"#
@@ -63,8 +77,8 @@ mod tests {
 
     #[test]
     fn source_text_stays_text_and_long_lines_wrap() {
-        let picture = draw(&format!("{}<b>&x", "-".repeat(COLUMNS)));
+        let picture = draw(&format!("{} <b>&x", "-".repeat(COLUMNS)));
         assert_eq!(picture.matches("<text ").count(), 2);
-        assert!(picture.contains(">&lt;b&gt;&amp;x</text>"), "{picture}");
+        assert!(picture.contains(" &lt;b&gt;&amp;x</text>"), "{picture}");
     }
 }

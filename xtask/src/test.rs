@@ -7,8 +7,8 @@ mod lints;
 mod tally;
 
 use crate::dist::libraries::{self, Depth};
-use crate::run::{self, Failure, Outcome};
-use crate::{dist, distros, released, setup};
+use crate::run::{self, Outcome};
+use crate::{demo, dist, distros, prerequisites, released, setup};
 use cargo_metadata::MetadataCommand;
 use std::error::Error;
 use std::process::Command;
@@ -63,13 +63,9 @@ pub(crate) fn command(args: &[String]) -> Result<(), Box<dyn Error>> {
 }
 
 fn quick(tally: &mut Tally, variables: &[(&str, &str)]) -> Outcome {
-    for compiler in ["gcc", "g++"] {
-        if !run::succeeds(Command::new(compiler).arg("--version")) {
-            return Err(Failure::Other(format!("test: the programs under test are built with {compiler}; install it")));
-        }
-    }
+    prerequisites::check(&["gcc", "g++"])?;
     let tiered = TIERED.map(|name| format!("--test={name}"));
-    stage("build", || run::step(run::cargo(&["test", "--quiet", "--no-run", "--lib", "--bins"]).args(&tiered)))?;
+    stage("build", || run::step(run::cargo(&["test", "--no-run", "--lib", "--bins"]).args(&tiered)))?;
     let mut units = run::cargo(&["test", "--no-fail-fast", "--lib", "--bins"]);
     stage("unit tests", || tally.run(units.envs(variables.iter().copied())))?;
     let mut tests = run::cargo(&["test", "--no-fail-fast"]);
@@ -144,6 +140,9 @@ fn test_crates(tally: &mut Tally) -> Result<(), Box<dyn Error>> {
         }
     }
     stage("integration tests of the crates", || tally.run(&mut command))?;
+    // The binary of the tests spares the demo its release build.
+    run::step(&mut run::cargo(&["test", "--quiet", "--no-run", "--test=cli"]))?;
+    stage("cargo xtask demo", || demo::show(&run::target_folder()?.join("debug/relive")))?;
     Ok(stage("examples in documentation", || tally.run(&mut run::cargo(&["test", "--doc", "--no-fail-fast"])))?)
 }
 

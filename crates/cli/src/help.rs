@@ -20,7 +20,7 @@ const COMMANDS: [(&str, &[&str]); 4] = [
         "Explain a recording",
         &[
             "why crash --value balance",
-            "log crash --at bank.c:37,amount --writes balance",
+            "log crash --line bank.c:37,amount --writes balance",
             "locks stuck",
             "ps crash",
             "view crash -o crash.html",

@@ -35,7 +35,7 @@ pub(crate) struct LogArgs {
     /// List each execution of this line, with the values that the names have before it
     ///
     /// A name may select a part of a variable, as in `queue->items[i].size`, `*entry` or `grid(i,j)`.
-    #[arg(long, group = "rows", value_name = "FILE:LINE,NAME...")]
+    #[arg(long = "line", alias = "at", group = "rows", value_name = "FILE:LINE,NAME...")]
     at: Vec<Line>,
     /// List each call of this function with its arguments, and each return with its result
     #[arg(long, group = "rows", value_name = "FUNCTION")]

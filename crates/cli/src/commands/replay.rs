@@ -27,7 +27,7 @@ pub(super) fn run(options: &ReplayArgs) -> Result<u8> {
         return library::run(&folder, options);
     }
     if options.part.is_some() || options.stall_timeout.is_some() {
-        bail!("replay {}: --part and --stall-timeout work only for a trace of --level library", folder.display());
+        bail!("replay {}: --part and --idle-timeout work only for a trace of --level library", folder.display());
     }
     if is_job(&folder) {
         return job::run(&folder, options);

@@ -38,7 +38,7 @@ pub(crate) struct RecordArgs {
     /// Fail if the program's inputs can't be recorded, instead of falling back to --order-only
     ///
     /// Inputs can't be recorded on Linux before 5.11, or for a Go program with --level sync.
-    #[arg(long)]
+    #[arg(long = "require-inputs", alias = "environment")]
     pub(crate) environment: bool,
     /// For an MPI job, store every message that a rank receives
     ///
@@ -64,17 +64,17 @@ pub(crate) struct RecordArgs {
     /// the kernel.
     ///
     /// atomics: as sync, plus every atomic operation of the program and its libraries. Use it to record Rust, C, C++ or
-    /// OpenMP in parallel, if the program has debug information and no data races. Implies --environment.
+    /// OpenMP in parallel, if the program has debug information and no data races. Implies --require-inputs.
     ///
     /// serial: one thread runs at a time, and every context switch is recorded. Use it for programs with data
-    /// races, atomics or custom locks. Implies --environment.
+    /// races, atomics or custom locks. Implies --require-inputs.
     ///
     /// syscall: as serial, but no function of libc is intercepted, so `relive races` does not work. auto and serial choose
-    /// it for static, musl and Go programs. Use it when another level refuses a program. Implies --environment.
+    /// it for static, musl and Go programs. Use it when another level refuses a program. Implies --require-inputs.
     #[arg(long, value_name = "LEVEL", default_value = "auto", hide_possible_values = true)]
     pub(crate) level: Level,
     /// Hide the processor's features beyond this level, so that the trace replays on other processors; implies
-    /// --environment
+    /// --require-inputs
     ///
     /// libc, the loader and other code that asks the processor then choose their instructions for that level.
     /// Instructions that the program was compiled to use, as with -march=native, still run.
@@ -144,7 +144,7 @@ pub(crate) struct RecordArgs {
     /// Print only errors
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Run an analysis on the finished recording; implies --environment
+    /// Run an analysis on the finished recording; implies --require-inputs
     ///
     /// races: look for data races, as `relive races` does, and print the report on standard error. The exit status is
     /// the program's; if that is 0, it is the exit status of `relive races`.

@@ -88,7 +88,7 @@ fn with_split_dwarf_and_type_units() {
 #[test(full)]
 fn a_missing_dwo_file_is_named() {
     let (site, _) = recorded("gcc -g -gsplit-dwarf -pthread", "cases.c", "./guest output");
-    let refused = site.run(&format!("rm *.dwo; relive log T --at {}", at("printed"))).expect_code(125);
+    let refused = site.run(&format!("rm *.dwo; relive log T --line {}", at("printed"))).expect_code(125);
     expect_message(&refused, &["-gsplit-dwarf", "cases.dwo is missing"]);
 }
 

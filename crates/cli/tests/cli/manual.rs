@@ -1,7 +1,7 @@
 //! Runs each command of the README and the task pages as it is printed, and the script of the GitHub action.
 //!
 //! Each line that a page shows below a command must be in its output. Only blanks, what `…` leaves out, and the numbers
-//! that depend on the schedule may differ.
+//! that depend on the schedule may differ. The examples of the releases must also exit as they did then.
 
 use relive_testing::sandbox::Sandbox;
 use relive_testing::{REPOSITORY, needs};
@@ -9,8 +9,14 @@ use std::fmt::Write;
 use std::fs;
 
 /// These build relive, so no test of that build can run them. Each has the file that does.
-const BUILDS: [(&str, &str); 2] =
-    [("cargo xtask test", ".ci/run"), ("cargo install --locked --path crates/cli", "xtask/src/dist/check.rs")];
+const BUILDS: [(&str, &str); 3] = [
+    ("cargo xtask test", ".ci/run"),
+    ("cargo xtask demo", "xtask/src/test.rs"),
+    ("cargo install --locked --path crates/cli", "xtask/src/dist/check.rs"),
+];
+const MPI_PAGE: &str = "docs/tasks/mpi-job.md";
+/// The page, the exit status and the command of each example of the releases, with tabs between them.
+const RELEASED: &str = "guests/released/manual.txt";
 
 const SET_UP: &str = r#"mkdir bin; ln -s "$RELIVE" bin/relive; export PATH="$PWD/bin:$PATH""#;
 
@@ -65,7 +71,11 @@ fn a_wrong_line_or_rank_is_a_difference() {
 
 /// Runs a page's commands in one shell, which `launcher` starts.
 fn follow(name: &str, launcher: &str) {
-    let page = read(name);
+    let mut page = read(name);
+    if name == "README.md" {
+        // Its job needs MPI, and is the first example of that page.
+        page = page.replace(read(MPI_PAGE).split("```").nth(1).unwrap(), "console\n");
+    }
     let examples = examples(&page);
     assert!(examples.len() > 2, "{name}");
     let sandbox = Sandbox::new();
@@ -84,6 +94,16 @@ fn follow(name: &str, launcher: &str) {
         for part in example.shown.iter().flat_map(|line| line.split('…')) {
             assert!(comparable(&output).contains(&comparable(part)), "no `{part}` in {context}");
         }
+    }
+    // A page that drops a released example must hand it to another test.
+    let mut results =
+        examples.iter().zip(run.stdout.lines()).map(|(it, status)| format!("{name}\t{status}\t{}", it.command));
+    for released in read(RELEASED).lines().filter(|line| line.starts_with(name)) {
+        assert!(
+            results.any(|result| result == released),
+            "a release had: {released}\nthe statuses now:\n{}",
+            run.stdout
+        );
     }
 }
 
@@ -124,6 +144,12 @@ fn data_races() {
 }
 
 #[test(full)]
+fn scripts() {
+    needs::program("jq").require();
+    follow("docs/tasks/scripts.md", "");
+}
+
+#[test(full)]
 fn server() {
     needs::program("curl").require();
     follow("docs/tasks/server.md", "no_proxy='*'");
@@ -135,7 +161,7 @@ fn mpi_job() {
         need.require();
     }
     let settings = "OMPI_ALLOW_RUN_AS_ROOT=1 OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1 OMPI_MCA_rmaps_base_oversubscribe=1";
-    follow("docs/tasks/mpi-job.md", &format!("{settings} {ON_LOOPBACK}"));
+    follow(MPI_PAGE, &format!("{settings} {ON_LOOPBACK}"));
 }
 
 #[test(full)]

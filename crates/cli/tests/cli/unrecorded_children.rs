@@ -147,7 +147,7 @@ fn a_go_program_runs_once() {
     assert_eq!(site.marks(), 2);
     assert_replays_report(&site, &recorded, "go was not recorded and is not started");
     assert_eq!(site.marks(), 2);
-    let refused = site.relive(&["record", "--level=sync", "--environment", "-o", "itself", "./go"]).expect_code(125);
+    let refused = site.relive(&["record", "--level=sync", "--require-inputs", "-o", "itself", "./go"]).expect_code(125);
     assert!(refused.stderr.starts_with("relive: record ./go: it is a Go program"), "{}", refused.stderr);
     let ordered = site.relive(&["record", "-q", "--level=sync", "-o", "itself", "./go"]).expect_code(5);
     assert!(

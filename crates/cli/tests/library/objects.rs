@@ -57,7 +57,7 @@ fn programs_of_a_script_share_an_object() {
     site.write("order", "3 2 1");
     assert_eq!(site.run("relive replay U").expect_code(0).text(), recorded);
     site.write("run.sh", &script.replace("1 2 3", "1 2"));
-    let replayed = site.run("relive replay T --stall-timeout 1s").expect_code(125);
+    let replayed = site.run("relive replay T --idle-timeout 1s").expect_code(125);
     expect_message(&replayed, &["has replayed 0 of its 400 events"]);
 }
 

@@ -60,9 +60,9 @@ impl fmt::Display for Reach {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { place, runs, untried, .. } = self;
         match runs {
-            _ if !self.exists => write!(out, "the first run shows no sign of {place}"),
+            _ if !self.exists => write!(out, "the first run of this build did not get to {place}"),
             0 => write!(out, "no aimed run reached {place}"),
-            _ if *untried > 0 => write!(out, "{untried} of the visits were not tried, so allow more --runs: {place}"),
+            _ if *untried > 0 => write!(out, "{untried} more calls may be {place}; allow more --runs to stall at each"),
             _ => write!(out, "{runs} of the aimed runs reached {place}"),
         }
     }

@@ -48,9 +48,9 @@ pub enum LogError {
     Lookup { value: String, cause: LookupError },
     #[error("find {0:?}: an address has the form 0x4010 or 0x4010:BYTES")]
     BadAddress(String),
-    #[error("watch {0:?}: it is kept in a register; log the lines that set it with --at, or build with -O0")]
+    #[error("watch {0:?}: it is kept in a register; log the lines that set it with --line, or build with -O0")]
     InRegister(String),
-    #[error("watch {0:?}: it is on the stack of a goroutine, which moves; log the lines that set it with --at")]
+    #[error("watch {0:?}: it is on the stack of a goroutine, which moves; log the lines that set it with --line")]
     OnMovingStack(String),
     #[error("watch {value:?}: the address {address:#x} is not mapped; give a position at which it is with --to")]
     Unmapped { value: String, address: u64 },
@@ -58,7 +58,7 @@ pub enum LogError {
     BadSize { value: String, size: u64 },
     #[error("that takes more than {BREAKPOINTS_MAX} breakpoints or {WATCHES_MAX} watchpoints; log less at once")]
     TooMany,
-    #[error("--lines needs CPython 3.11 or later; for compiled code use --at")]
+    #[error("--lines needs CPython 3.11 or later; for compiled code use --line")]
     NotInterpreted,
 }
 

@@ -1,4 +1,4 @@
-//! Turns `--at` and `--calls` into breakpoints, and says what to log at each.
+//! Turns `--line` and `--calls` into breakpoints, and says what to log at each.
 
 use crate::error::Near;
 use crate::program::Program;

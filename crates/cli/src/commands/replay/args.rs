@@ -48,7 +48,7 @@ pub(crate) struct ReplayArgs {
     ///
     /// The default is the duration of the recording (at most a minute) plus 2s, or plus 30s with --part. A replay that
     /// is using the CPU gets about ten times as long.
-    #[arg(long, value_name = "TIME", value_parser = crate::flags::time)]
+    #[arg(long = "idle-timeout", alias = "stall-timeout", value_name = "TIME", value_parser = crate::flags::time)]
     pub(crate) stall_timeout: Option<Duration>,
     /// The folder in which the ranks of a replay exchange their status; the relive process that starts the MPI launcher
     /// passes it to the ranks
@@ -110,7 +110,7 @@ pub(crate) struct ReplayArgs {
     /// Run one thread of each process at a time, and switch threads at the same instructions in every replay
     ///
     /// If the trace has several processes, the positions repeat only with --process.
-    #[arg(long, conflicts_with_all = ["gdb", "at_race"])]
+    #[arg(long = "one-at-a-time", alias = "serial", conflicts_with_all = ["gdb", "at_race"])]
     pub(crate) serial: bool,
     /// First try orders of the racing accesses until the whole trace replays, and store that solution with the trace
     ///

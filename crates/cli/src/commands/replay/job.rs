@@ -180,7 +180,7 @@ fn check(options: &ReplayArgs, is_rank: bool) -> Result<()> {
         (options.at_race.is_some(), "--gdb --at-race"),
         (options.serve.is_some(), "--serve"),
         (options.dbi, "--dbi"),
-        (options.serial, "--serial"),
+        (options.serial, "--one-at-a-time"),
         (options.process.is_some(), "--process"),
     ];
     if let Some((_, flag)) = of_one_rank.into_iter().find(|(is_given, _)| *is_given) {

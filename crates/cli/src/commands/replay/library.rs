@@ -110,7 +110,7 @@ fn report_crashes(replay: &Replay<'_>) {
 fn report(folder: &Path, found: &Divergence, options: &ReplayArgs) {
     message::say(format_args!("replay {} diverged: {}", folder.display(), found.headline));
     divergence::details(&found.waits, options);
-    let slow = if found.waits.is_empty() { "" } else { "; if the replay is only slow, raise --stall-timeout" };
+    let slow = if found.waits.is_empty() { "" } else { "; if the replay is only slow, raise --idle-timeout" };
     message::say(format_args!(
         "likely cause: the program or its input has changed, or it shares state or reads a clock without declaring it{slow}"
     ));

@@ -62,7 +62,7 @@ fn what_the_serial_level_cannot_do_is_refused() {
     let sandbox = with_guest("demo/tally.c");
     succeeds(&sandbox, &format!("{RECORD} ./program && $RELIVE record -q --order-only -o order ./program"));
     for (command, cause) in [
-        ("replay --serial order", "--serial needs recorded inputs"),
+        ("replay --one-at-a-time order", "--one-at-a-time needs recorded inputs"),
         ("record --chaos --level sync ./program", "--chaos needs the serial level"),
         ("record --level serial --learn ./program", "--learn and --learnt are for --level atomics"),
     ] {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 /// Added to the recorded duration to give the timeout of an idle replay. On expiry, recorded external signals are sent
 /// again. Without any, a divergence is reported if a thread waits for relive or the commands have ended.
-/// `--stall-timeout` replaces this timeout and that of a busy replay.
+/// `--idle-timeout` replaces this timeout and that of a busy replay.
 const IDLE_MARGIN: Duration = Duration::from_secs(2);
 /// The longest sleep that the default timeout allows for.
 const SLEEP_MAX: Duration = Duration::from_mins(1);

@@ -90,8 +90,8 @@ pub enum ReplayError {
         /// The requested process index.
         number: u32,
     },
-    /// `--serial` was given for a trace without recorded inputs.
-    #[error("replay {}: --serial needs recorded inputs, but the trace was recorded with --order-only", folder.display())]
+    /// `--one-at-a-time` was given for a trace without recorded inputs.
+    #[error("replay {}: --one-at-a-time needs recorded inputs, but the trace was recorded with --order-only", folder.display())]
     SerialNeedsInputs {
         /// The trace.
         folder: PathBuf,

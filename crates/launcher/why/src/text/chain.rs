@@ -331,9 +331,9 @@ fn ending(chain: &Chain) -> &'static str {
                 .last()
                 .is_some_and(|it| it.action == Action::Stored && it.value.as_deref() == Some("0.0")) =>
         {
-            "The value is a constant there. If that line only clears the memory, a later store is missing."
+            "That line has the value as a constant. If it only clears the memory, a later store is missing."
         }
-        End::Constant => "The value is a constant there.",
+        End::Constant => "That line has the value as a constant.",
         End::Computed if chain.links.last().is_some_and(|it| it.computation.is_some()) => {
             "No operand stands out there, so the cause is unknown."
         }
