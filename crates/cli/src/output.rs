@@ -37,6 +37,11 @@ pub(crate) fn json(value: &impl Serialize) -> Result<()> {
     print(|out| writeln!(out, "{text}"))
 }
 
+/// Formats one JSON value as one line.
+pub(crate) fn json_line(value: &impl Serialize) -> String {
+    without_controls(&serde_json::to_string(value).expect("the keys are strings"))
+}
+
 /// Escapes the characters that JSON allows in a string, but on which a terminal acts.
 pub(crate) fn without_controls(json: &str) -> String {
     let mut text = String::with_capacity(json.len());

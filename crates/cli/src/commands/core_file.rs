@@ -8,11 +8,11 @@ use anyhow::{Context, Result};
 use clap::Args;
 use relive_analyses::core_dump::{self, CoreError};
 use relive_checkpoints::position;
+use relive_json::core_file::CoreFile;
 use relive_session::replay::{Allow, Replayer};
 use relive_store::chosen_process;
 use relive_store::failure::{describe_process, failed_process};
 use relive_trace::control::debugger::Moment;
-use serde_json::json;
 use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -78,10 +78,14 @@ pub(super) fn run(options: &CoreArgs) -> Result<u8> {
         message::say(format_args!("the file lacks the contents of {count} of more than 256 GiB"));
     }
     if options.json {
-        output::json(&json!({
-            "core": path.to_string_lossy(), "program": program.to_string_lossy(), "process": number, "position": at,
-            "threads": written.threads, "debug_command": command,
-        }))?;
+        output::json(&CoreFile {
+            core: path.to_string_lossy().into_owned(),
+            program: program.to_string_lossy().into_owned(),
+            process: number,
+            position: at,
+            threads: written.threads,
+            debug_command: command,
+        })?;
     } else if !quiet {
         message::say(format_args!("wrote process {number} at [{at}]; to open it: {command}"));
     }

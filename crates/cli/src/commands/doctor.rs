@@ -10,9 +10,9 @@ use clap::Args;
 use relive_binaries::doctor::{
     Check, Level, Module, ProgramReport, Role, State, check_host, check_program, check_runtime,
 };
+use relive_json::doctor::Report;
 use relive_store::Store;
 use relive_timeline::printable;
-use serde::Serialize;
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::Path;
@@ -30,13 +30,6 @@ pub(crate) struct DoctorArgs {
     /// Print one JSON object
     #[arg(long)]
     json: bool,
-}
-
-#[derive(Serialize)]
-struct Report {
-    recordable: bool,
-    host: Vec<Check>,
-    program: Option<ProgramReport>,
 }
 
 /// Runs the checks, prints the report and returns the exit status.

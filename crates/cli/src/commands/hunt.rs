@@ -19,7 +19,8 @@ use clap::builder::RangedU64ValueParser;
 use indicatif::{ProgressBar, ProgressStyle};
 use limit::Limit;
 use relive_hunt::recipes::{Again, Recipe};
-use relive_hunt::{HuntError, HuntOptions, Hunted, TestPrograms, Variation, hunt};
+use relive_hunt::{HuntError, HuntOptions, Hunted, Summary, TestPrograms, Variation, hunt};
+use relive_json::hunt::{Failure, Hunt, Native};
 use relive_mpi::Launcher;
 use relive_processes::cpu_features::CpuLevel;
 use relive_processes::private_folder;
@@ -28,7 +29,6 @@ use relive_processes::program::Program;
 use relive_session::record::random_seed;
 use relive_store::file_store::FileStore;
 use relive_store::{HUNT_PREFIX, Store};
-use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -280,33 +280,22 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
             let share = |time| if options.why { time / 4 } else { Duration::ZERO };
             let left = options.time.map(|time| time.saturating_sub(start.elapsed()).max(share(time)));
             let limit = Limit(left.and_then(|left| Instant::now().checked_add(left)));
-            (FOUND, report::keep_and_report(settings, &summary, *found, named, limit, options)?)
+            (FOUND, Some(report::keep_and_report(settings, &summary, *found, named, limit, options)?))
         }
-        Hunted::Interrupted(signal) => (exit::of_signal(signal), Value::Null),
-        Hunted::Nothing if options.races && (summary.analysed == 0 || summary.undecided > 0) => {
-            (OWN_FAILURE, Value::Null)
-        }
-        Hunted::Nothing if summary.passed == 0 || !summary.native_failures.is_empty() => (OWN_FAILURE, Value::Null),
-        Hunted::Nothing if summary.runs_owed() > 0 => (OWN_FAILURE, Value::Null),
-        Hunted::Nothing if settings.again.is_some() && !again::has_reached(&summary) => (OWN_FAILURE, Value::Null),
-        Hunted::Nothing => (0, Value::Null),
+        Hunted::Interrupted(signal) => (exit::of_signal(signal), None),
+        Hunted::Nothing if options.races && (summary.analysed == 0 || summary.undecided > 0) => (OWN_FAILURE, None),
+        Hunted::Nothing if summary.passed == 0 || !summary.native_failures.is_empty() => (OWN_FAILURE, None),
+        Hunted::Nothing if summary.runs_owed() > 0 => (OWN_FAILURE, None),
+        Hunted::Nothing if settings.again.is_some() && !again::has_reached(&summary) => (OWN_FAILURE, None),
+        Hunted::Nothing => (0, None),
     };
     if options.json {
-        output::json(&json!({
-            "passed": summary.passed, "seconds": seconds, "seed": settings.seed, "failure": failure,
-            "analysed": summary.analysed, "races": summary.races, "unconfirmed": summary.candidates,
-            "undecided": summary.undecided, "to_decide": summary.to_decide,
-            "dropped": summary.dropped(), "clock_divisor": summary.clock_divisor, "strategies": summary.strategies,
-            "longest_stall": summary.longest_stall.as_secs_f64(),
-            "jobs": summary.jobs, "shared": summary.shared().map(|it| &it.name), "collision": summary.collision,
-            "native": { "runs": summary.native_runs, "failed": summary.native_failures.len() },
-            "again": settings.again.map(|it| again::json(it.recipe, &summary)),
-        }))?;
+        output::json(&json(settings, &summary, seconds, failure.as_ref()))?;
     }
-    if failure.is_null() {
+    if failure.is_none() {
         summary.warnings.iter().for_each(|line| message::say(relive_timeline::printable(line.clone())));
     }
-    if status == OWN_FAILURE || failure.is_null() && !options.quiet && !options.json {
+    if status == OWN_FAILURE || failure.is_none() && !options.quiet && !options.json {
         match settings.again {
             _ if !summary.native_failures.is_empty() => summary::report_native_failures(&summary),
             _ if summary.runs_owed() > 0 => summary::report_doubtful_collision(&summary),
@@ -318,6 +307,29 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
         summary::mention_shared(&summary, options);
     }
     Ok(status)
+}
+
+fn json<'a>(settings: &HuntOptions<'a>, summary: &'a Summary, seconds: f64, failure: Option<&'a Failure>) -> Hunt<'a> {
+    Hunt {
+        passed: summary.passed,
+        seconds,
+        seed: settings.seed,
+        failure,
+        analysed: summary.analysed,
+        races: &summary.races,
+        unconfirmed: summary.candidates,
+        undecided: summary.undecided,
+        to_decide: &summary.to_decide,
+        dropped: summary.dropped(),
+        clock_divisor: summary.clock_divisor,
+        strategies: &summary.strategies,
+        longest_stall: summary.longest_stall.as_secs_f64(),
+        jobs: summary.jobs,
+        shared: summary.shared().map(|it| it.name.as_str()),
+        collision: summary.collision.as_deref(),
+        native: Native { runs: summary.native_runs, failed: summary.native_failures.len() },
+        again: settings.again.map(|it| again::json(it.recipe, summary)),
+    }
 }
 
 /// Does `work`, and says on a terminal what that is.

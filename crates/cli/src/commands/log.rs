@@ -110,7 +110,7 @@ fn print_rows(replayer: Replayer, number: u32, options: LogArgs) -> Result<Optio
     let progress = ReplayBar::of(&replayer, "replaying ", quiet)?;
     output::print(|out| {
         let mut print = |row: &Row| {
-            let text = if json { output::without_controls(&row.json().to_string()) } else { row.text() };
+            let text = if json { output::json_line(&row.json()) } else { row.text() };
             if is_watched {
                 progress.bar.suspend(|| writeln!(out, "{text}").and_then(|()| out.flush()))
             } else {

@@ -4,14 +4,14 @@ use crate::output::{self, Align};
 use anyhow::Result;
 use clap::Args;
 use relive_dump::describe::{status, status_of_part};
+use relive_json::ls::{Listing, Trace};
 use relive_library_session::LibraryTrace;
 use relive_mpi::JobTrace;
 use relive_store::{Entry, Store};
 use relive_trace::job;
 use relive_trace::library;
 use relive_trace::manifest::{Manifest, Outcome, Text};
-use serde::Serialize;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 /// Arguments of `relive ls`.
 #[derive(Debug, Args)]
@@ -23,28 +23,6 @@ pub(crate) struct LsArgs {
     /// Print one JSON object
     #[arg(long)]
     json: bool,
-}
-
-#[derive(Serialize)]
-struct Listing {
-    folder: String,
-    traces: Vec<Trace>,
-}
-
-#[derive(Serialize)]
-struct Trace {
-    name: String,
-    path: String,
-    latest: bool,
-    bytes: u64,
-    started_ms: Option<u64>,
-    ended_ms: Option<u64>,
-    /// `exited N`, `killed by SIGNAL`, `ended`, `unfinished` or `unreadable`.
-    status: String,
-    command: Option<String>,
-    problem: Option<String>,
-    #[serde(skip)]
-    changed: SystemTime,
 }
 
 /// Prints the list of traces and returns the exit status.

@@ -6,6 +6,7 @@ use crate::{embedded, exit, message};
 use anyhow::{Result, bail};
 use clap::Args;
 use relive_analyses::timeline::{collect_events, logged_replay};
+use relive_json::ps::Row;
 use relive_processes::launch::signals;
 use relive_processes::launch::supervise::Outcome;
 use relive_session::replay::{Allow, Ending, Replayer};
@@ -13,9 +14,8 @@ use relive_store::event_log::EventLogs;
 use relive_store::failure::{FailedProcess, describe_all, failed_process};
 use relive_store::process_tree::{self, Origin};
 use relive_trace::recording::Recording;
-use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
@@ -34,36 +34,6 @@ pub(crate) struct PsArgs {
     /// Print a JSON array
     #[arg(long)]
     json: bool,
-}
-
-/// A process image.
-#[derive(Serialize)]
-struct Row {
-    number: u32,
-    parent: Option<u32>,
-    origin: String,
-    pid: Option<u32>,
-    #[serde(serialize_with = "as_path_text")]
-    program: Option<PathBuf>,
-    #[serde(serialize_with = "as_text")]
-    arguments: Option<Vec<OsString>>,
-    ending: String,
-    /// The failure began here.
-    failed: bool,
-    syscall_level: bool,
-    /// Its ancestors and itself.
-    #[serde(skip)]
-    path: Vec<u32>,
-}
-
-#[expect(clippy::ref_option, reason = "serde passes the field")]
-fn as_text<S: Serializer>(words: &Option<Vec<OsString>>, to: S) -> Result<S::Ok, S::Error> {
-    words.as_ref().map(|words| words.iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>()).serialize(to)
-}
-
-#[expect(clippy::ref_option, reason = "serde passes the field")]
-fn as_path_text<S: Serializer>(path: &Option<PathBuf>, to: S) -> Result<S::Ok, S::Error> {
-    path.as_ref().map(|path| path.to_string_lossy()).serialize(to)
 }
 
 fn rows(recording: &Recording, folder: &Path) -> Vec<Row> {

@@ -9,6 +9,7 @@ use anyhow::Result;
 use clap::Args;
 use relive_dump::describe::status;
 use relive_dump::end;
+use relive_json::stats::{ProcessStats, Stats, ThreadStats};
 use relive_order::kind::Family;
 use relive_store::process_tree;
 use relive_timeline::share;
@@ -19,7 +20,6 @@ use relive_trace::record::Record;
 use relive_trace::recording::Recording;
 use relive_trace::schedule::Entry as Scheduled;
 use relive_trace::stream::ThreadStream;
-use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -45,66 +45,6 @@ pub(crate) struct StatsArgs {
     /// Print one JSON object, which always lists every thread
     #[arg(long)]
     json: bool,
-}
-
-#[derive(Serialize)]
-struct Stats {
-    trace: String,
-    command: String,
-    status: String,
-    /// How the threads ran, and whether the trace has the inputs.
-    recorded: String,
-    operations: u64,
-    bytes: u64,
-    bytes_per_operation: f64,
-    contention: f64,
-    /// Bytes of all files in the folder.
-    disk_bytes: u64,
-    threads: Vec<ThreadStats>,
-    processes: Vec<ProcessStats>,
-    /// Operations by kind of object, for the threads that finished.
-    objects: BTreeMap<&'static str, u64>,
-    /// Operations on objects of unknown kind: those of threads that did not finish, and those after a thread's last
-    /// tally.
-    objects_unknown: u64,
-    /// Failed attempts (trylock, timed waits) by kind of operation.
-    failures: BTreeMap<&'static str, u64>,
-    /// The timestamp at which the recording ends, if a process had to stop recording.
-    cut: Option<u64>,
-}
-
-#[derive(Default, Serialize)]
-struct ThreadStats {
-    name: String,
-    index: u32,
-    process: u32,
-    events: u64,
-    bytes: u64,
-    jumps: u64,
-    contention: f64,
-    results: u64,
-    failures: u64,
-    runs: u64,
-    once: u64,
-    signals: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    switches: Option<u64>,
-    finished: bool,
-}
-
-#[derive(Serialize)]
-struct ProcessStats {
-    index: u32,
-    pid: u32,
-    /// The process image that created this one. `origin` says how: `start`, `fork of N`, `spawn of N`, `child of N` or
-    /// `exec of N`.
-    parent: Option<u32>,
-    origin: String,
-    program: Option<String>,
-    threads: usize,
-    operations: u64,
-    bytes: u64,
-    end: String,
 }
 
 /// Prints the statistics of the trace and returns the exit status.

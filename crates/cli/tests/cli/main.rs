@@ -19,6 +19,7 @@ mod gdb_server;
 mod implicit_effects;
 mod inherited;
 mod interrupted;
+mod json_schemas;
 mod keep_failed;
 mod languages;
 mod learning;

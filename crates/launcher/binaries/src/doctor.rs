@@ -16,6 +16,7 @@ pub use verdict::{Level, Verdict};
 
 use crate::ordered_accesses::declared::{self, FileAtomics, Incomplete};
 use relive_processes::program::{Program, ProgramError, checks_leaks};
+use schemars::JsonSchema;
 use search::Search;
 use serde::Serialize;
 use std::collections::{BTreeSet, VecDeque};
@@ -49,7 +50,7 @@ pub enum DoctorError {
 }
 
 /// The findings for a program and its libraries.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub struct ProgramReport {
     /// The path of the examined file. For a script this is its interpreter.
     pub program: String,

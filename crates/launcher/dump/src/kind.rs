@@ -2,9 +2,12 @@
 
 use clap::ValueEnum;
 use relive_trace::record::Record;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// The kinds of record. The variant names are the values of `--kind`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
 pub enum RecordKind {
     /// An event at which the clock jumped, because it followed another thread's event
     Pair,
@@ -28,11 +31,13 @@ pub enum RecordKind {
     Print,
     /// A lock depends on another thread's event that is too old to make the clock jump
     #[value(name = "behind")]
+    #[serde(rename = "behind")]
     Dependency,
     /// From here on, every new dependency of a lock on another thread is stored
     Own,
     /// From here on, dependencies of locks on old events of other threads may be omitted
     #[value(name = "untold")]
+    #[serde(rename = "untold")]
     DepsPartial,
     /// A lock's clock jumped further than its dependency requires
     Older,

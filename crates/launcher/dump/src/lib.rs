@@ -4,6 +4,7 @@
 //! memory.
 
 pub mod describe;
+pub mod json;
 mod kind;
 pub mod library;
 mod schedule;
@@ -106,7 +107,7 @@ pub fn write_text(out: &mut dyn Write, (recording, folder): (&Recording, &Path),
     }
     for thread in filter.threads(recording) {
         let name = recording.name(thread.index);
-        writeln!(out, "{name} thread{}", text(&thread_fields(recording, thread)))?;
+        writeln!(out, "{name} thread{}", text(&thread_fields(&describe_thread(recording, thread))))?;
         for line in filter.lines(thread) {
             writeln!(out, "{name} {} {} {}{}", line.event, line.clock, line.kind.name(), text(&line.fields))?;
         }
@@ -124,40 +125,27 @@ pub fn write_json(
     (recording, folder): (&Recording, &Path),
     filter: &Filter,
 ) -> io::Result<()> {
-    let processes = recording.processes().zip(process_tree::members(recording, folder)).map(|(process, member)| {
-        json!({
-            "index": process.index,
-            "pid": process.pid,
-            "parent": member.origin.parent(),
-            "origin": member.origin.to_string(),
-            "program": member.program.map(|path| path.to_string_lossy().into_owned()),
-            "threads": process.threads,
-            "end": end(process.end),
-        })
-    });
-    let processes: Vec<Value> = processes.collect();
-    let threads: Vec<Value> = filter
-        .threads(recording)
-        .map(|thread| {
-            let mut fields = vec![("name", recording.name(thread.index).into())];
-            fields.extend(thread_fields(recording, thread));
-            object(fields)
-        })
-        .collect();
+    let processes =
+        recording.processes().zip(process_tree::members(recording, folder)).map(|(process, member)| json::Process {
+            index: process.index,
+            pid: process.pid,
+            parent: member.origin.parent(),
+            origin: member.origin.to_string(),
+            program: member.program.map(|path| path.to_string_lossy().into_owned()),
+            threads: &process.threads,
+            end: end(process.end),
+        });
+    let processes: Vec<_> = processes.collect();
+    let threads: Vec<_> = filter.threads(recording).map(|thread| describe_thread(recording, thread)).collect();
     write!(out, "{{\"trace\":{},\"processes\":{},", json!(trace), json!(processes))?;
     write!(out, "\"threads\":{},\"records\":[", json!(threads))?;
     let mut separator = "\n";
     for thread in filter.threads(recording) {
         let name = recording.name(thread.index);
-        for line in filter.lines(thread) {
-            let mut fields = vec![
-                ("thread", name.as_str().into()),
-                ("event", line.event.into()),
-                ("clock", line.clock.into()),
-                ("record", line.kind.name().into()),
-            ];
-            fields.extend(line.fields);
-            write!(out, "{separator}{}", object(fields))?;
+        for Line { event, clock, kind, fields } in filter.lines(thread) {
+            let record =
+                json::Record { thread: &name, event, clock, record: kind, fields: fields.into_iter().collect() };
+            write!(out, "{separator}{}", json!(record))?;
             separator = ",\n";
         }
     }
@@ -173,13 +161,25 @@ fn time(entry: &Entry) -> u64 {
     }
 }
 
-fn thread_fields(recording: &Recording, thread: &ThreadStream) -> Fields {
+fn describe_thread(recording: &Recording, thread: &ThreadStream) -> json::Thread {
+    json::Thread {
+        name: recording.name(thread.index),
+        index: thread.index,
+        process: recording.process_of(thread.index).map(|process| process.index),
+        events: thread.events,
+        start_clock: thread.start_clock,
+        end_clock: thread.clock,
+        finished: thread.finished,
+    }
+}
+
+fn thread_fields(thread: &json::Thread) -> Fields {
     vec![
         ("index", thread.index.into()),
-        ("process", recording.process_of(thread.index).map(|process| process.index).into()),
+        ("process", thread.process.into()),
         ("events", thread.events.into()),
         ("start_clock", thread.start_clock.into()),
-        ("end_clock", thread.clock.into()),
+        ("end_clock", thread.end_clock.into()),
         ("finished", thread.finished.into()),
     ]
 }
@@ -207,10 +207,6 @@ fn record_fields(record: &Record) -> Fields {
             vec![("name", name.into()), ("result", result.into()), ("bytes", bytes.into())]
         }
     }
-}
-
-fn object(fields: Fields) -> Value {
-    Value::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
 }
 
 /// Formats each field as ` name=value`. Strings are not quoted.

@@ -1,11 +1,12 @@
 //! `relive dump` of a trace of the library level: each tape, and then its records.
 
+use crate::json::TapeRecord;
 use relive_library_session::{LibraryTrace, Tape};
 use relive_processes::shell;
 use relive_tape::header::Kind;
 use relive_tape::rpc::{Check, Note};
 use relive_tape::{access, rpc};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fmt::Write as _;
@@ -91,9 +92,8 @@ fn write_json(
     let (name, process) = (json!(tape.header.name()), trace.process_number(tape));
     write!(out, "{{\"kind\":\"{kind}\",\"name\":{name},\"process\":{process},\"records\":[")?;
     for (position, (index, (record, fields))) in records.enumerate() {
-        let members = [("index", json!(index)), ("record", json!(record))].into_iter().chain(fields);
-        let object: Map<String, Value> = members.map(|(name, value)| (name.to_owned(), value)).collect();
-        write!(out, "{}{}", if position == 0 { "\n" } else { ",\n" }, Value::Object(object))?;
+        let record = TapeRecord { index, record, fields: fields.into_iter().collect() };
+        write!(out, "{}{}", if position == 0 { "\n" } else { ",\n" }, json!(record))?;
     }
     write!(out, "]}}")
 }

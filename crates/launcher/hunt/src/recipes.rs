@@ -22,6 +22,7 @@ use relive_store::failure::failed_process;
 use relive_store::process_tree::{self, Member};
 use relive_trace::recording::Recording;
 use relive_trace::stalls::Visit;
+use schemars::JsonSchema;
 use serde::Serialize;
 use stalls::Staller;
 use std::fmt;
@@ -37,7 +38,7 @@ pub struct Again<'a> {
 }
 
 /// What has become of a place of the recipe.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Reach {
     /// Where it is now, or else where it was.
     pub place: String,

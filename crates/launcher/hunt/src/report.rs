@@ -1,10 +1,13 @@
 //! The words in which `relive hunt --why` reports a cause.
 
 mod inspect;
+mod json;
 pub(crate) mod visit;
 
 use crate::{ByChanges, ByInput, BySchedule, Cause, Made, Source};
 pub use inspect::{InspectError, compare};
+use json::TimedVisit;
+pub use json::{Trigger, Verdict};
 use relive_debuginfo::frames;
 use relive_debuginfo::names::Frame;
 use relive_store::process_tree;
@@ -12,7 +15,6 @@ use relive_timeline::printable;
 use relive_trace::recording::Recording;
 use relive_trace::stalls::{Action, Kind, Location, Visit};
 use relive_why::{Scene, Site};
-use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
@@ -80,26 +82,30 @@ pub fn describe_all(made: &[Made]) -> String {
     made.iter().map(describe).collect::<Vec<_>>().join(" and ")
 }
 
+fn schedule_headline(schedule: &BySchedule) -> (Verdict, String) {
+    let &BySchedule { preemptions: count, preemptions_before, is_minimal, needs_buffering } = schedule;
+    if needs_buffering {
+        return (Verdict::MissingFence, "the failure needs a load that passes an earlier store, as x86 allows".into());
+    } else if count == 0 {
+        return (Verdict::DependsOnSchedule, "the failure needs no preemption, only this order of the threads".into());
+    }
+    let (bound, plural) = (if is_minimal { "" } else { "at most " }, if count == 1 { "" } else { "s" });
+    let all = preemptions_before.max(count);
+    (Verdict::DependsOnSchedule, format!("the failure needs {bound}{count} preemption{plural} of {all}"))
+}
+
 /// The verdict, and the first sentence of the report.
-pub fn headline(cause: &Cause) -> (&'static str, String) {
+pub fn headline(cause: &Cause) -> (Verdict, String) {
     let (verdict, condition) = match cause {
-        Cause::Schedule(BySchedule { needs_buffering: true, .. }) => {
-            return ("missing-fence", "the failure needs a load that passes an earlier store, as x86 allows".into());
-        }
-        Cause::Schedule(BySchedule { preemptions: 0, .. }) => {
-            return ("depends-on-schedule", "the failure needs no preemption, only this order of the threads".into());
-        }
-        &Cause::Schedule(BySchedule { preemptions: count, preemptions_before, is_minimal, .. }) => {
-            let (bound, plural) = (if is_minimal { "" } else { "at most " }, if count == 1 { "" } else { "s" });
-            let all = preemptions_before.max(count);
-            return ("depends-on-schedule", format!("the failure needs {bound}{count} preemption{plural} of {all}"));
-        }
+        Cause::Schedule(schedule) => return schedule_headline(schedule),
         Cause::Changes(changes) => match changes.made[changes.made.len() - 1].change.action {
             Action::SkipSecond => unreachable!("such a run is never reported"),
             Action::ShortRead(_) => {
-                ("depends-on-variation", "if a read from a socket returns only a part of the data".into())
+                (Verdict::DependsOnVariation, "if a read from a socket returns only a part of the data".into())
             }
-            Action::Reorder(_) => ("depends-on-variation", "if a folder lists its entries in another order".into()),
+            Action::Reorder(_) => {
+                (Verdict::DependsOnVariation, "if a folder lists its entries in another order".into())
+            }
             Action::Stall(length_ns) | Action::EndSecond(length_ns) => {
                 let time = match &changes.made[..] {
                     [_] => format!("for {}", length(Duration::from_nanos(length_ns))),
@@ -113,27 +119,28 @@ pub fn headline(cause: &Cause) -> (&'static str, String) {
                     (None, Some(_)) => "if two of its processes make their calls in the other order".to_owned(),
                     (None, None) => held_up,
                 };
-                ("depends-on-stall", condition)
+                (Verdict::DependsOnStall, condition)
             }
         },
         Cause::EndOfSecond(_) => {
-            ("depends-on-clock", "if a new second begins while one of its threads is held up".into())
+            (Verdict::DependsOnClock, "if a new second begins while one of its threads is held up".into())
         }
         Cause::Input(input) if let ByInput { reading: Some((_, [time, _])), next: Some(_), .. } = &**input => {
             let is_last_second = (Duration::from_nanos(*time).as_secs() + 1).is_multiple_of(SECONDS_PER_DAY);
             let event = if is_last_second { "midnight (UTC) comes" } else { "a new second begins" };
-            ("depends-on-clock", format!("if {event} between two readings of the clock"))
+            (Verdict::DependsOnClock, format!("if {event} between two readings of the clock"))
         }
         Cause::Input(input) => match input.source {
-            Source::WallClock => ("depends-on-clock", "or passes by the time that the clock shows".into()),
-            Source::Durations => {
-                ("depends-on-clock", "or passes by the times that it measures, which include relive's own cost".into())
-            }
+            Source::WallClock => (Verdict::DependsOnClock, "or passes by the time that the clock shows".into()),
+            Source::Durations => (
+                Verdict::DependsOnClock,
+                "or passes by the times that it measures, which include relive's own cost".into(),
+            ),
             Source::TimeStamp => {
-                ("depends-on-clock", "or passes by the value of the processor's time stamp counter".into())
+                (Verdict::DependsOnClock, "or passes by the value of the processor's time stamp counter".into())
             }
             Source::Random | Source::AtRandom => {
-                ("depends-on-random", "or passes by the random bytes that it gets".into())
+                (Verdict::DependsOnRandom, "or passes by the random bytes that it gets".into())
             }
         },
     };
@@ -148,24 +155,22 @@ pub struct Report<'a> {
     pub folder: &'a Path,
     /// Replays that trace up to a location.
     pub scene_at: &'a dyn Fn(&Location) -> Option<Scene>,
-    /// Writes a site as `relive why --json` does.
-    pub site_json: fn(&Site) -> Value,
     /// Gets each line as soon as it is known.
     pub on_line: fn(String),
 }
 
 impl Report<'_> {
-    /// Makes the lines, and returns the same as JSON.
-    pub fn make(&self, cause: &Cause) -> Value {
+    /// Makes the lines, and returns the same as JSON. A schedule has neither.
+    pub fn make(&self, cause: &Cause) -> Option<Trigger> {
         match cause {
-            Cause::Schedule(_) => Value::Null,
-            Cause::Changes(changes) => self.changes(changes),
+            Cause::Schedule(_) => None,
+            Cause::Changes(changes) => Some(self.changes(changes)),
             Cause::EndOfSecond(made) => {
                 let change = self.change(made);
                 self.line("if no second ends during that stall, the program passes");
-                json!({ "changes": [change] })
+                Some(Trigger::EndOfSecond { changes: vec![change] })
             }
-            Cause::Input(input) => self.input(input),
+            Cause::Input(input) => Some(self.input(input)),
         }
     }
 
@@ -197,7 +202,7 @@ impl Report<'_> {
     }
 
     /// Makes a sentence about a visit, whose subject stands between `opening` and `deed`, and then its source line.
-    fn say(&self, opening: &str, visit: &Visit, deed: &str) -> Value {
+    fn say(&self, opening: &str, visit: &Visit, deed: &str) -> json::Visit {
         let scene = self.scene(&visit.location);
         let subject = self.subject(&visit.location, scene.as_ref()).unwrap_or_else(|| "a thread".to_owned());
         let (site, goroutines) = scene.map(|scene| (scene.site, scene.goroutines)).unzip();
@@ -230,10 +235,11 @@ impl Report<'_> {
         for line in lines {
             self.line(line);
         }
-        json!({ "process": visit.location.process, "call": call_name(visit), "site": site.as_ref().map(self.site_json) })
+        let site = site.as_ref().map(relive_why::json::site);
+        json::Visit { process: visit.location.process, call: call_name(visit), site }
     }
 
-    fn change(&self, made: &Made) -> Value {
+    fn change(&self, made: &Made) -> TimedVisit {
         let when = match (made.visit.kind, call_name(&made.visit)) {
             (Kind::Start, _) => " at its start".to_owned(),
             (Kind::Woken, _) => " at the end of its wait".to_owned(),
@@ -242,13 +248,12 @@ impl Report<'_> {
             (Kind::StreamRead | Kind::FolderRead, _) | (_, None) => String::new(),
             (_, Some(call)) => format!(" before {call}()"),
         };
-        let mut value = self.say("", &made.visit, &format!("had {}{when}", describe(made)));
-        value["seconds"] = made.stall().map(|time| time.as_secs_f64()).into();
-        value
+        let visit = self.say("", &made.visit, &format!("had {}{when}", describe(made)));
+        TimedVisit { visit, seconds: made.stall().map(|time| time.as_secs_f64()) }
     }
 
     /// Says where the first and the last of `all` were.
-    pub fn places(&self, all: &[Made]) -> Vec<Value> {
+    pub fn places(&self, all: &[Made]) -> Vec<TimedVisit> {
         let Some((first, further)) = all.split_first() else { return Vec::new() };
         let mut made = vec![self.change(first)];
         if let Some((last, between)) = further.split_last() {
@@ -260,13 +265,12 @@ impl Report<'_> {
         made
     }
 
-    fn changes(&self, changes: &ByChanges) -> Value {
+    fn changes(&self, changes: &ByChanges) -> Trigger {
         let made = self.places(&changes.made);
         let wait = changes.wait.map(|wait| {
             let limit = Duration::from_nanos(wait.limit_ns);
-            let mut value = self.say("meanwhile ", &wait, &format!("stopped waiting after {}", length(limit)));
-            value["seconds"] = limit.as_secs_f64().into();
-            value
+            let visit = self.say("meanwhile ", &wait, &format!("stopped waiting after {}", length(limit)));
+            Box::new(TimedVisit { visit, seconds: Some(limit.as_secs_f64()) })
         });
         let overtaking = changes.overtaking.map(|call| {
             self.say("so ", &call, &format!("came first with its {}()", call_name(&call).unwrap_or("call")))
@@ -286,13 +290,17 @@ impl Report<'_> {
                 "relive slowed the clocks of both runs {divisor} times; at real speed the program may fail anyway"
             ));
         }
-        json!({
-            "changes": made, "count": changes.made.len(), "passes_with": changes.passes_with.as_secs_f64(), "wait": wait,
-            "overtaking": overtaking, "clock_divisor": changes.clock_divisor,
-        })
+        Trigger::Changes {
+            changes: made,
+            count: changes.made.len(),
+            passes_with: changes.passes_with.as_secs_f64(),
+            wait,
+            overtaking: overtaking.map(Box::new),
+            clock_divisor: changes.clock_divisor,
+        }
     }
 
-    fn input(&self, input: &ByInput) -> Value {
+    fn input(&self, input: &ByInput) -> Trigger {
         let mut readings = Vec::new();
         if let Some((visit, [failing, passing])) = &input.reading {
             let (what, other) = match input.source {
@@ -309,6 +317,6 @@ impl Report<'_> {
                 "the kernel passes those bytes at the start (AT_RANDOM); Go seeds its maps and its select with them",
             );
         }
-        json!({ "readings": readings })
+        Trigger::Input { readings }
     }
 }

@@ -44,21 +44,6 @@ pub enum Fate {
     Printed,
 }
 
-impl Fate {
-    /// Its name in JSON.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Uncaught => "uncaught",
-            Self::FailedTest => "failed_test",
-            Self::HandledAtExit => "handled_at_exit",
-            Self::EndedThread => "ended_thread",
-            Self::Cause => "cause",
-            Self::InSameGroup => "in_same_group",
-            Self::Printed => "printed",
-        }
-    }
-}
-
 impl Exception {
     pub(crate) fn new(fate: Fate, text: String, stack: Vec<Frame>) -> Self {
         Self { fate, text, stack, related: Vec::new() }

@@ -7,6 +7,7 @@
 
 mod error;
 mod interpreted;
+mod json;
 mod list;
 mod points;
 mod printed;
@@ -17,6 +18,7 @@ mod walk;
 mod watches;
 
 pub use error::LogError;
+pub use json::RowJson;
 use list::List;
 use program::Program;
 pub use query::{Line, Query};

@@ -1,16 +1,12 @@
-//! One row of the list, as text and as JSON.
+//! One row of the list, and its text.
 
 use relive_checkpoints::position;
 use relive_debuginfo::frames;
 use relive_debuginfo::names::Frame;
 use relive_debuginfo::names::values::{Change, quoted};
-use relive_timeline::{frame_json, printable};
+use relive_timeline::printable;
 use relive_trace::control::debugger::Moment;
-use serde_json::{Map, Value, json};
 use std::fmt::Write;
-
-/// Readers of JSON round larger integers.
-const EXACT_MAX: u64 = 1 << 53;
 
 /// The name and the text of each value.
 pub(crate) type Values = Vec<(String, String)>;
@@ -65,20 +61,6 @@ fn listed(values: &Values) -> String {
     values.iter().map(|(name, text)| format!("{name} = {text}")).collect::<Vec<_>>().join(", ")
 }
 
-/// A number or a truth value as such, so that `jq` can compare it. Anything else stays text.
-fn typed(text: &str) -> Value {
-    match (text.parse::<i64>(), text.parse::<f64>(), text.parse::<bool>()) {
-        (Ok(number), ..) if number.unsigned_abs() <= EXACT_MAX => number.into(),
-        (_, Ok(number), _) if number.is_finite() && text.contains(['.', 'e']) => number.into(),
-        (.., Ok(truth)) => truth.into(),
-        _ => text.into(),
-    }
-}
-
-fn object(values: &Values) -> Map<String, Value> {
-    values.iter().map(|(name, text)| (name.clone(), typed(text))).collect()
-}
-
 impl Event {
     fn text(&self) -> String {
         match self {
@@ -110,24 +92,6 @@ impl Event {
             Self::Output { stage: Stage::Flush, .. } => "flush",
         }
     }
-
-    fn json(&self) -> Value {
-        match self {
-            Self::Line(values) => json!({ "values": object(values) }),
-            Self::Call { function, is_inlined, arguments } => {
-                json!({ "function": function, "inlined": is_inlined, "values": object(arguments) })
-            }
-            Self::Return { function, results } => json!({ "function": function, "values": object(results) }),
-            Self::Write(changes) => {
-                let new: Map<String, Value> = changes.iter().map(|it| (it.part.clone(), typed(&it.new))).collect();
-                let old: Map<String, Value> = changes.iter().map(|it| (it.part.clone(), typed(&it.old))).collect();
-                json!({ "values": new, "old_values": old })
-            }
-            Self::Output { descriptor, text, .. } => {
-                json!({ "descriptor": descriptor, "text": String::from_utf8_lossy(text) })
-            }
-        }
-    }
 }
 
 impl Row {
@@ -140,19 +104,5 @@ impl Row {
             let _ = write!(text, "\n    {}", printable(frames::describe(frame)));
         }
         text
-    }
-
-    /// One object.
-    pub fn json(&self) -> Value {
-        let mut row = self.event.json();
-        row["kind"] = self.event.kind().into();
-        row["position"] = position::format(self.at).into();
-        row["thread"] = self.thread.as_str().into();
-        row["logical_thread"] = self.logical_thread.as_str().into();
-        row["place"] = frame_json(&self.place);
-        if !self.stack.is_empty() {
-            row["stack"] = self.stack.iter().map(frame_json).collect();
-        }
-        row
     }
 }

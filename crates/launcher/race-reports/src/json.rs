@@ -1,16 +1,16 @@
 //! Writes a race report as one JSON object.
 //!
-//! The format is published as a JSON Schema, `docs/races.schema.json`, and a test checks this output against it.
 //! Addresses, offsets and values are strings like `"0x1f"`, because some readers round numbers above 2^53.
 
-use crate::raw::{
-    AccessKind, BrokenOff, Certainty, NO_THREAD, RaceKind, RawSegments, RawUnobserved, RawUnplaced, Setting,
-};
-use crate::report::{Access, Block, Counts, Lock, Object, Origin, Race, Report, Sync, Verdict};
+mod document;
+
+use crate::raw::{NO_THREAD, Setting};
+use crate::report::{Access, Block, Lock, Object, Origin, Race, Report, Sync};
 use crate::text::digits;
+pub use document::Document;
+use document::{AccessJson, DeclaredJson, DivergedJson, FrameJson, LockJson, ObjectJson, ObjectKind, OriginJson};
+use document::{RaceJson, SettingJson, SyncJson};
 use relive_debuginfo::names::Frame;
-use serde::Serialize;
-use std::collections::BTreeSet;
 
 impl Report {
     /// The report as one JSON object, without a trailing newline.
@@ -19,136 +19,6 @@ impl Report {
     /// Never: strings and numbers always serialise.
     pub fn json(&self) -> String {
         serde_json::to_string_pretty(&Document::new(self)).expect("strings and numbers")
-    }
-}
-
-#[derive(Serialize)]
-struct Document<'a> {
-    verdict: &'static str,
-    to_decide: BTreeSet<&'a str>,
-    races: Vec<RaceJson<'a>>,
-    counts: Counts,
-    unobserved: &'a [RawUnobserved],
-    diverged: Option<DivergedJson<'a>>,
-    broken_off: Option<&'a BrokenOff>,
-    complete: bool,
-    segments: Option<RawSegments>,
-    unplaced: RawUnplaced,
-    advice: &'a [String],
-    unused_suppressions: &'a [String],
-}
-
-#[derive(Serialize)]
-struct DivergedJson<'a> {
-    thread: Option<String>,
-    event: Option<u64>,
-    what: &'a str,
-}
-
-#[derive(Serialize)]
-struct RaceJson<'a> {
-    id: usize,
-    fingerprint: &'a str,
-    certainty: &'static str,
-    reason: Option<&'a str>,
-    to_decide: Option<&'a str>,
-    kind: &'static str,
-    summary: String,
-    address: String,
-    size: u64,
-    bytes: String,
-    bytes_in_all: u64,
-    object: ObjectJson<'a>,
-    count: u64,
-    accesses: Vec<AccessJson<'a>>,
-    suppressed: Option<&'a str>,
-    suppression: Option<&'a str>,
-}
-
-#[derive(Default, Serialize)]
-struct ObjectJson<'a> {
-    kind: &'static str,
-    name: Option<&'a str>,
-    start: Option<String>,
-    size: Option<u64>,
-    offset: Option<u64>,
-    module: Option<&'a str>,
-    function: Option<&'a str>,
-    thread: Option<String>,
-    declared: Option<DeclaredJson<'a>>,
-    allocated: Option<OriginJson<'a>>,
-    freed: Option<OriginJson<'a>>,
-}
-
-#[derive(Serialize)]
-struct DeclaredJson<'a> {
-    file: &'a str,
-    line: u64,
-}
-
-#[derive(Serialize)]
-struct OriginJson<'a> {
-    thread: Option<String>,
-    stack: Vec<FrameJson<'a>>,
-}
-
-#[derive(Serialize)]
-struct AccessJson<'a> {
-    thread: String,
-    thread_number: u32,
-    thread_label: Option<&'a str>,
-    kind: AccessKind,
-    setting: &'static str,
-    signal: Option<u32>,
-    address: String,
-    size: u64,
-    value: Option<String>,
-    value_text: Option<String>,
-    racing_bytes: Option<String>,
-    event: u64,
-    count_since_event: u64,
-    counter: String,
-    stack: Vec<FrameJson<'a>>,
-    locks: Vec<LockJson<'a>>,
-    before: Option<SyncJson<'a>>,
-    after: Option<SyncJson<'a>>,
-    created_by: Option<String>,
-    created_at: Vec<FrameJson<'a>>,
-}
-
-#[derive(Serialize)]
-struct FrameJson<'a> {
-    function: Option<&'a str>,
-    file: Option<&'a str>,
-    line: Option<u32>,
-    column: Option<u32>,
-    module: Option<&'a str>,
-    offset: String,
-    inlined: bool,
-}
-
-#[derive(Serialize)]
-struct LockJson<'a> {
-    address: String,
-    name: Option<&'a str>,
-    shared: bool,
-    taken_at: Vec<FrameJson<'a>>,
-}
-
-#[derive(Serialize)]
-struct SyncJson<'a> {
-    event: u64,
-    operation: &'a str,
-    object: Option<String>,
-    name: Option<&'a str>,
-}
-
-pub(crate) const fn verdict(verdict: Verdict) -> &'static str {
-    match verdict {
-        Verdict::Clean => "no-races",
-        Verdict::Races => "races",
-        Verdict::Undecided => "undecided",
-        Verdict::Unfinished => "incomplete",
     }
 }
 
@@ -177,7 +47,7 @@ impl<'a> FrameJson<'a> {
 impl<'a> Document<'a> {
     fn new(report: &'a Report) -> Self {
         Self {
-            verdict: verdict(report.verdict()),
+            verdict: report.verdict(),
             to_decide: report.to_decide(),
             races: report.races.iter().map(|race| RaceJson::new(report, race)).collect(),
             counts: report.counts(),
@@ -206,10 +76,10 @@ impl<'a> RaceJson<'a> {
         Self {
             id: race.number,
             fingerprint: &race.fingerprint,
-            certainty: certainty(race.certainty),
+            certainty: race.certainty,
             reason: race.doubt.as_deref(),
             to_decide: race.to_decide.as_deref(),
-            kind: race_kind(race.kind),
+            kind: race.kind,
             summary: crate::text::headline(race),
             address: hex(race.address),
             size: race.size(),
@@ -226,24 +96,24 @@ impl<'a> RaceJson<'a> {
 
 impl<'a> ObjectJson<'a> {
     fn new(report: &'a Report, race: &'a Race) -> Self {
-        let unknown = Self { kind: "unknown", name: race.object.name().or(race.member.as_deref()), ..Self::default() };
+        let unknown = Self { name: race.object.name().or(race.member.as_deref()), ..Self::default() };
         match &race.object {
             Object::Unknown => unknown,
             Object::Global(global) => {
-                let found = Self { kind: "global", module: Some(&global.module), ..unknown };
+                let found = Self { kind: ObjectKind::Global, module: Some(&global.module), ..unknown };
                 if global.name.is_none() {
                     return Self { offset: Some(global.offset), ..found };
                 }
                 found.placed(race.address, global.start, global.size, global.declared.as_ref())
             }
             Object::Stack { thread: owner, local } => {
-                let found = Self { kind: "stack", thread: Some(thread(report, *owner)), ..unknown };
+                let found = Self { kind: ObjectKind::Stack, thread: Some(thread(report, *owner)), ..unknown };
                 let Some(local) = local else { return found };
                 let found = Self { function: Some(&local.function), ..found };
                 found.placed(race.address, local.start, local.size, local.declared.as_ref())
             }
             Object::ThreadLocal { thread: owner, variable } => {
-                let found = Self { kind: "thread-local", thread: Some(thread(report, *owner)), ..unknown };
+                let found = Self { kind: ObjectKind::ThreadLocal, thread: Some(thread(report, *owner)), ..unknown };
                 let Some(global) = variable else { return found };
                 let found = Self { module: Some(&global.module), ..found };
                 found.placed(race.address, global.start, global.size, global.declared.as_ref())
@@ -254,7 +124,7 @@ impl<'a> ObjectJson<'a> {
                     stack: stack(&origin.stack),
                 };
                 let (allocated, freed) = (Some(origin(allocated)), freed.as_ref().map(origin));
-                Self { kind: "heap", allocated, freed, ..unknown }.placed(race.address, *start, *size, None)
+                Self { kind: ObjectKind::Heap, allocated, freed, ..unknown }.placed(race.address, *start, *size, None)
             }
         }
     }
@@ -318,32 +188,12 @@ fn thread(report: &Report, number: u32) -> String {
     report.thread(number).map_or_else(|| format!("#{number}"), |thread| thread.name.clone())
 }
 
-/// The identifier of a certainty in JSON and SARIF.
-pub(crate) const fn certainty(certainty: Certainty) -> &'static str {
-    match certainty {
-        Certainty::Certain => "certain",
-        Certainty::AfterFirst => "after-first",
-        Certainty::PossibleAtomic => "possible-atomic",
-    }
-}
-
-/// The identifier of a race kind in JSON and SARIF.
-pub(crate) const fn race_kind(kind: RaceKind) -> &'static str {
-    match kind {
-        RaceKind::Data => "data-race",
-        RaceKind::Free => "race-with-free",
-        RaceKind::UseAfterFree => "use-after-free",
-        RaceKind::ForeignUnlock => "foreign-unlock",
-        RaceKind::DestroyedLocked => "destroyed-locked",
-    }
-}
-
-const fn setting(setting: Setting) -> (&'static str, Option<u32>) {
+const fn setting(setting: Setting) -> (SettingJson, Option<u32>) {
     match setting {
-        Setting::Ordinary => ("ordinary", None),
-        Setting::Constructor => ("constructor", None),
-        Setting::Exit => ("exit", None),
-        Setting::Signal(number) => ("signal", Some(number)),
+        Setting::Ordinary => (SettingJson::Ordinary, None),
+        Setting::Constructor => (SettingJson::Constructor, None),
+        Setting::Exit => (SettingJson::Exit, None),
+        Setting::Signal(number) => (SettingJson::Signal, Some(number)),
     }
 }
 

@@ -27,6 +27,7 @@ pub mod text;
 pub mod wire;
 
 pub use annotations::Annotations;
+pub use json::Document;
 pub use report::{Options, Report, Verdict};
 pub use suppressions::Suppressions;
 pub use text::Style;

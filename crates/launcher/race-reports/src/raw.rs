@@ -42,8 +42,9 @@ pub struct RawReport {
     pub broken_off: Option<BrokenOff>,
 }
 
-/// A recording that ended before its program, other than by `--duration` or `--max-size`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
+/// A recording that ended before its program, other than by `--duration` or `--max-size`: why, and how much of the run
+/// was searched.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, schemars::JsonSchema)]
 pub struct BrokenOff {
     /// The reason, as a clause.
     pub why: String,
@@ -55,12 +56,13 @@ pub struct BrokenOff {
     pub processes: u64,
 }
 
-/// Bytes that race in the detection pass, but whose accesses the identification pass did not reach.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+/// Bytes that race in the first replay, and whose accesses the second one did not reach because it left the recording.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, schemars::JsonSchema)]
+#[schemars(rename = "Unplaced")]
 pub struct RawUnplaced {
-    /// Number of such bytes.
+    /// Number of such bytes; 0 if the second replay came to the end.
     pub bytes: u64,
-    /// Whether the race is certain: the program has no atomics that could order the bytes unseen by the detection pass.
+    /// Whether the race is certain: the program has no atomics that could order the bytes unseen by the first replay.
     pub certain: bool,
 }
 
@@ -84,12 +86,15 @@ pub struct RawThread {
 }
 
 /// The kind of a race.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, schemars::JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum RaceKind {
     /// Two unordered accesses, at least one of which is a write.
     #[default]
+    #[serde(rename = "data-race")]
     Data,
     /// A heap block was freed, unordered with another thread's access to it.
+    #[serde(rename = "race-with-free")]
     Free,
     /// A heap block was accessed after it had been freed.
     UseAfterFree,
@@ -110,7 +115,8 @@ impl RaceKind {
 }
 
 /// How certain a race is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, schemars::JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 pub enum Certainty {
     /// No other race precedes it, so it really occurs in the recorded execution.
     #[default]
@@ -160,7 +166,7 @@ impl RawRace {
 }
 
 /// The kind of an access.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, schemars::JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum AccessKind {
     /// A plain load.
@@ -275,7 +281,8 @@ pub struct RawOrigin {
 }
 
 /// Something that the detector could not observe.
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, schemars::JsonSchema)]
+#[schemars(rename = "Unobserved")]
 pub struct RawUnobserved {
     /// A description for the user.
     pub what: String,

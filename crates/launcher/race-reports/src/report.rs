@@ -103,8 +103,8 @@ pub struct UndecidedPair {
     pub lacking: Lacking,
 }
 
-/// The number of races in each class.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+/// The number of races in each class. A suppressed one counts as that only.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, schemars::JsonSchema)]
 pub struct Counts {
     /// Races that no other race precedes.
     pub certain: usize,
@@ -112,24 +112,28 @@ pub struct Counts {
     pub after_first: usize,
     /// Races whose accesses may be intended as atomics.
     pub possible: usize,
-    /// Those of the possible races that leave the verdict undecided.
+    /// Those of the possible races that are outside the system's libraries, and so leave the verdict undecided.
     pub undecided: usize,
-    /// Pairs of atomic operations, which are not listed as races.
+    /// Pairs of atomic operations, by their declaration or an annotation. They are not listed as races.
     pub atomic: usize,
     /// Suppressed races of any certainty.
     pub suppressed: usize,
 }
 
 /// The overall result of a report.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, schemars::JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schemars(rename = "RaceVerdict")]
 pub enum Verdict {
     /// No race, or only suppressed ones and possible ones that depend on the system's libraries alone.
+    #[serde(rename = "no-races")]
     Clean,
     /// No certain race, but a possible one outside the system's libraries.
     Undecided,
     /// At least one race.
     Races,
     /// No race, but the analysis is incomplete: the replay diverged or died, or the recording ended early.
+    #[serde(rename = "incomplete")]
     Unfinished,
 }
 

@@ -7,7 +7,6 @@
 
 mod locations;
 
-use crate::json;
 use crate::raw::{Certainty, RaceKind};
 use crate::report::{Access, Object, Race, Report, Verdict};
 use crate::text::{coverage, headline};
@@ -86,7 +85,7 @@ impl Report {
         }
         json!({
             "executionSuccessful": self.is_exhaustive() && !is_undecided,
-            "properties": { "verdict": json::verdict(self.verdict()) },
+            "properties": { "verdict": self.verdict() },
             "toolExecutionNotifications": notifications,
         })
     }
@@ -97,7 +96,7 @@ impl Report {
         let flows: Vec<Value> =
             race.accesses.iter().enumerate().map(|(at, access)| self.flow(access, at, places)).collect();
         json!({
-            "ruleId": json::race_kind(race.kind),
+            "ruleId": race.kind,
             "ruleIndex": RULES.iter().position(|&kind| kind == race.kind),
             "level": level(race),
             "message": { "text": headline(race) },
@@ -113,7 +112,7 @@ impl Report {
             "suppressions": [],
             "properties": {
                 "number": race.number,
-                "certainty": json::certainty(race.certainty),
+                "certainty": race.certainty,
                 "reason": race.doubt,
                 "toDecide": race.to_decide,
                 "address": format!("{:#x}", race.address),
@@ -212,7 +211,7 @@ fn rule(kind: RaceKind) -> Value {
         ),
     };
     json!({
-        "id": json::race_kind(kind),
+        "id": kind,
         "name": name,
         "shortDescription": { "text": short },
         "fullDescription": { "text": full },

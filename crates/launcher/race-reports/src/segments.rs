@@ -4,12 +4,14 @@
 //! gets fixes only.
 
 use crate::text::page::{Page, Paint};
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt;
 
-/// The columns of `RecPlay`'s table 2 (Ronsse, Christiaens & De Bosschere 2003), for two policies of freeing segments.
-/// The numbers are summed over all processes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+/// What a detector that keeps segments would have kept, for two policies of freeing them: the columns of `RecPlay`'s
+/// table 2 (Ronsse, Christiaens & De Bosschere 2003). The numbers are summed over all processes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "Segments")]
 pub struct RawSegments {
     /// A segment is freed after the last segment that is concurrent with it.
     pub exact: RawStored,
@@ -18,13 +20,14 @@ pub struct RawSegments {
 }
 
 /// The cost of one policy of freeing segments.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "Stored")]
 pub struct RawStored {
     /// Number of completed segments.
     pub created: u64,
     /// Maximum number of segments stored at a time.
     pub stored_max: u64,
-    /// Maximum size of their location sets.
+    /// Maximum size of their location sets at a time, in bytes.
     pub bytes_max: u64,
     /// Number of concurrent pairs, which had to be compared.
     pub compared: u64,

@@ -7,14 +7,14 @@ mod scales;
 mod text;
 
 use crate::holds::Holds;
+use crate::json::{FrameJson, frame_json};
 use crate::model::{Kind, NONE, Timeline};
-use crate::names::frame_json;
 use crate::schedule::Schedule;
 use crate::text::{TIMES, share};
 use rustc_hash::FxHashMap;
 pub use scales::{Change, UnknownObject};
+use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::Value;
 
 /// How many locks, lines and calls a report lists.
 const SHARES_MAX: usize = 10;
@@ -50,11 +50,15 @@ pub(crate) fn marks(timeline: &Timeline, schedule: &Schedule) -> Vec<OnPath> {
 }
 
 /// The report of `relive critical-path`.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub struct Report {
+    /// Why the report covers only a part of the run.
     partial: Vec<String>,
+    /// Remarks for people, such as advice on missing debug information.
     notes: Vec<String>,
+    /// How the times were obtained, for people.
     method: &'static str,
+    /// The length of the path.
     length_ns: u64,
     /// The time that all threads together have run.
     work_ns: u64,
@@ -64,45 +68,62 @@ pub struct Report {
     locks: Vec<Share>,
     /// The time on the path in each system call, MPI function and request.
     calls: Vec<Share>,
+    /// The time on the path between source lines.
     lines: Vec<Stretch>,
-    /// The number of steps of the path, and the longest of them in their order.
+    /// The number of steps of the path.
     step_count: usize,
+    /// The longest steps, in their order.
     steps: Vec<Step>,
+    /// Null without `--scale`.
     prediction: Option<Prediction>,
 }
 
-#[derive(Debug, Serialize)]
+/// A part of the path's length.
+#[derive(Debug, Serialize, JsonSchema)]
 struct Share {
+    /// What the time is spent on.
     name: String,
+    /// The time.
     time_ns: u64,
+    /// Its share of the length, from 0 to 1.
     #[serde(rename = "share")]
     fraction: f64,
 }
 
 /// The time on the path that threads run from one event's line to the next one's.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 struct Stretch {
     #[serde(flatten)]
     share: Share,
-    from: Option<Value>,
-    to: Option<Value>,
+    /// The first event's place, if it has one.
+    from: Option<FrameJson>,
+    /// The next event's place, if it has one.
+    to: Option<FrameJson>,
 }
 
 /// A part of the path that stays on one track.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 struct Step {
+    /// The track's name.
     thread: String,
+    /// When the step starts.
     start_ns: u64,
+    /// How long it takes.
     time_ns: u64,
-    /// The event at which the path reaches the track, and the one at which it leaves.
+    /// The event at which the path reaches the track.
     from: String,
+    /// The event at which it leaves.
     to: String,
 }
 
-#[derive(Debug, Serialize)]
+/// The same execution after the changes of `--scale`.
+#[derive(Debug, Serialize, JsonSchema)]
 struct Prediction {
+    /// The changes.
     changes: Vec<String>,
+    /// The length of its critical path.
     length_ns: u64,
+    /// The present length divided by that.
     speedup: f64,
 }
 

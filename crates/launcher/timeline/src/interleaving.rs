@@ -19,6 +19,7 @@ pub use lines::Line;
 use relive_debuginfo::frames::{short_location, source_line};
 use relive_debuginfo::names::Frame;
 use relive_eventlog::Op;
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -33,7 +34,8 @@ const ROWS_MAX: [usize; 2] = [12, 8];
 const CONFLICTS_MAX: usize = 3;
 
 /// The line of a step, or of one of its callers.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "SourceLine")]
 pub struct Place {
     /// `file:line`, or a module and an offset.
     pub location: String,
@@ -57,7 +59,8 @@ impl Place {
 }
 
 /// One step of a thread.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
+#[schemars(rename = "Step")]
 pub struct Row {
     /// The thread's name.
     pub thread: String,
@@ -89,7 +92,7 @@ pub struct Row {
     /// Its index in [`Steps::calls`], if it is a system call.
     #[serde(skip)]
     pub call: Option<usize>,
-    /// It is a switch, or the place of one in the other run.
+    /// It is a context switch, or the place of one in the other run.
     #[serde(rename = "switch")]
     pub is_switch: bool,
     /// The runs differ from here on.
@@ -134,7 +137,7 @@ impl Row {
 }
 
 /// Both interleavings.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct Comparison {
     /// The steps of the failing run.
     pub failing: Vec<Row>,

@@ -15,6 +15,7 @@ pub mod critical_path;
 pub mod export;
 mod holds;
 pub mod interleaving;
+mod json;
 pub mod locks;
 pub mod messages;
 mod model;
@@ -27,7 +28,8 @@ pub mod source;
 mod text;
 
 pub use build::{BuildError, EVENTS_MAX};
+pub use json::{FrameJson, frame_json};
 pub use model::Timeline;
-pub use names::{frame_json, shown_frames};
+pub use names::shown_frames;
 pub use schedule::{Scales, Schedule};
 pub use text::{printable, share};

@@ -11,12 +11,14 @@ mod verdict;
 mod waiters;
 mod wiring;
 
+use crate::json::{FrameJson, frame_json};
 use crate::model::{Class, Timeline};
 use crate::schedule::Schedule;
 pub use logical::{Awaited, Unfinished};
 use relive_debuginfo::frames;
 use relive_debuginfo::names::Frame;
 use relive_languages::{Claim, Role};
+use schemars::JsonSchema;
 use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 use transfers::Transfer;
@@ -24,15 +26,18 @@ pub use verdict::Verdict;
 use waiters::Waiters;
 
 /// What the locks and waits of a run show.
-#[derive(Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
+#[schemars(rename = "Locks")]
 pub struct Report {
     /// Why the report covers only a part of the run.
     partial: Vec<String>,
     /// The replay did not reach the end of the recording, so blocked threads are unknown.
     is_cut_short: bool,
+    /// Whether there is a deadlock.
     verdict: Verdict,
     /// Repeats the verdict, for the readers of the JSON that know only this key.
     is_undecided: bool,
+    /// Remarks for people, such as advice on missing debug information.
     notes: Vec<String>,
     /// The threads that were blocked when the recording ended.
     blocked: Vec<Blocked>,
@@ -42,28 +47,36 @@ pub struct Report {
     cycles: Vec<Vec<CycleStep>>,
     /// The cycles that some other thread or a signal handler may yet break. They are no findings.
     possible_cycles: Vec<Vec<CycleStep>>,
-    /// If a rank was blocked in MPI: the receives without a message, and the messages without a receive.
+    /// If a rank was blocked in MPI: the receives without a message.
     pending_receives: Vec<Transfer>,
+    /// If a rank was blocked in MPI: the messages without a receive.
     unreceived: Vec<Transfer>,
+    /// The lock-order inversions.
     inversions: Vec<Inversion>,
     /// Cycles with several steps in one thread. They are no findings.
     possible_inversions: Vec<Inversion>,
+    /// The ten locks with the longest waits.
     contention: Vec<Contention>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+/// A lock, or something else that a thread can wait for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 struct Object {
+    /// Its type, such as `mutex`, `condition variable`, `thread` or `system call`.
     #[serde(rename = "type")]
     class: &'static str,
+    /// Its name.
     name: String,
 }
 
 /// The frames of the user's code, innermost first.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Stack(Vec<Frame>);
+#[derive(Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
+struct Stack(#[schemars(with = "Vec<FrameJson>")] Vec<Frame>);
 
-#[derive(Debug, Default, Serialize)]
+/// A thread that waits.
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 struct Blocked {
+    /// The thread, goroutine or task.
     thread: String,
     /// The number of its process, as `--process` takes it.
     process: Option<u32>,
@@ -71,12 +84,15 @@ struct Blocked {
     deadlocked: bool,
     /// Its process has ended by itself meanwhile.
     is_left: bool,
+    /// What it waits for.
     object: Object,
-    /// What the thread waits for, such as `waits for mutex B`.
+    /// The same in words, such as `waits for mutex B`.
     description: String,
+    /// Where it waits.
     stack: Stack,
     /// Where it was created, if it is a goroutine.
     origin: Stack,
+    /// The threads that have a claim on the object.
     holders: Vec<Holder>,
     /// The MPI ranks that it waits for.
     ranks: Vec<u32>,
@@ -84,69 +100,106 @@ struct Blocked {
     is_fork_child: bool,
 }
 
-#[derive(Debug, Serialize)]
+/// A thread that is not blocked.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 struct Running {
+    /// The thread, goroutine or task.
     thread: String,
+    /// The number of its process, as `--process` takes it.
     process: Option<u32>,
     /// Where it had its last event or system call.
     stack: Stack,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+/// A thread for which another one waits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 struct Holder {
+    /// The thread, goroutine or task.
     thread: String,
+    /// It has ended.
     has_ended: bool,
+    /// Its relation to the lock.
     #[serde(serialize_with = "serialize_claim")]
+    #[schemars(with = "ClaimJson")]
     claim: Claim,
     /// Where it took the lock.
     stack: Stack,
 }
 
-#[derive(Debug, Serialize)]
+/// One wait of a cycle.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 struct CycleStep {
+    /// The thread, goroutine or task.
     thread: String,
+    /// What it waits for.
     object: Object,
 }
 
 /// Threads that take locks in a circular order.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 struct Inversion {
+    /// The steps of the cycle.
     steps: Vec<Nesting>,
 }
 
-#[derive(Debug, Serialize)]
+/// A thread takes one lock while it holds another.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 struct Nesting {
+    /// The thread, goroutine or task.
     thread: String,
+    /// The outer lock.
     holds: Object,
+    /// Where it took that.
     held_since: Stack,
+    /// The inner lock.
     takes: Object,
+    /// Where it takes that.
     stack: Stack,
 }
 
-#[derive(Debug, Serialize)]
+/// How much threads have waited for one lock.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 struct Contention {
+    /// The lock.
     object: Object,
+    /// How often it was taken.
     acquisitions: u64,
-    /// How many of them waited while another thread held the lock, and for how long in all.
+    /// How many of those acquisitions waited while another thread held it.
     contended: u64,
+    /// For how long they waited in all.
     wait_ns: u64,
+    /// For how long it was held in all.
     hold_ns: u64,
     /// Where threads waited longest.
     stack: Stack,
 }
 
+/// A thread's relation to a lock.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "Claim")]
+enum ClaimJson {
+    /// It holds the lock, and no other thread can end the wait.
+    Holds,
+    /// It has taken the lock, but another thread may end the wait.
+    Took,
+    /// It waits to write-lock it, and will get it first.
+    IsAhead,
+}
+
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 fn serialize_claim<S: Serializer>(claim: &Claim, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(match claim {
-        Claim::Owns | Claim::HeldAtFork => "holds",
-        Claim::Took => "took",
-        Claim::IsAhead => "is_ahead",
-    })
+    let claim = match claim {
+        Claim::Owns | Claim::HeldAtFork => ClaimJson::Holds,
+        Claim::Took => ClaimJson::Took,
+        Claim::IsAhead => ClaimJson::IsAhead,
+    };
+    claim.serialize(serializer)
 }
 
 impl Serialize for Stack {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.iter().map(crate::names::frame_json))
+        serializer.collect_seq(self.0.iter().map(frame_json))
     }
 }
 

@@ -306,12 +306,6 @@ fn is_of_shared_objects(frame: &Frame) -> bool {
     function.starts_with("relive_sync::") || frame.file.as_deref().is_some_and(|file| base_name(file) == "relive.h")
 }
 
-/// A frame as JSON, with the keys of the race report.
-pub fn frame_json(frame: &Frame) -> serde_json::Value {
-    let Frame { function, file, line, module, offset, .. } = frame;
-    serde_json::json!({ "function": function, "file": file, "line": line, "module": module, "offset": format!("{offset:#x}") })
-}
-
 /// The expression for the object in a line such as `pthread_mutex_lock(&from->lock);`.
 fn argument_in(line: &str) -> Option<String> {
     let call = ["pthread_", "sem_", "mtx_", "cnd_", "lock_guard", "unique_lock", "relive_"]

@@ -1,10 +1,8 @@
-//! An exception as lines of text, which the caller escapes, and as JSON.
+//! An exception as lines of text, which the caller escapes.
 
 use super::Site;
 use relive_debuginfo::frames;
-use relive_debuginfo::names::Frame;
 use relive_languages::exceptions::{Exception, Fate};
-use serde_json::{Value, json};
 
 const CALLERS_MAX: usize = 4;
 const TEXT_CHARACTERS_MAX: usize = 160;
@@ -52,15 +50,4 @@ pub(crate) fn lines(ending: &str, exit: &Site, exception: &Exception) -> Vec<Str
 /// Two lines for each exception.
 pub(crate) fn short_lines(ending: &str, exit: &Site, exception: &Exception) -> Vec<String> {
     paragraphs(ending, exit, exception).into_iter().flat_map(|lines| lines.into_iter().take(2)).collect()
-}
-
-/// The key `exception` of `relive why --json`.
-pub(crate) fn json(exception: &Exception, frame: fn(&Frame) -> Value) -> Value {
-    json!({
-        "kind": exception.fate.name(),
-        "text": exception.text,
-        "place": frames::user_frame(&exception.stack).map(frame),
-        "stack": exception.stack.iter().map(frame).collect::<Value>(),
-        "related": exception.related.iter().map(|other| json(other, frame)).collect::<Value>(),
-    })
 }

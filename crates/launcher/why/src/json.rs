@@ -1,133 +1,154 @@
-//! The answer of `relive why` as JSON. `docs/why.md` lists the keys.
+//! The answer of `relive why` as JSON. `relive hunt --why` uses its parts too.
 
-use super::{Cause, Chain, Computation, Failure, Finding, Link, Site};
+mod answer;
+
+use super::{Cause, Failure, Finding};
+pub use answer::{Answer, Link, Site};
+use answer::{Chain, ChainLink, Computation, Exception, ExceptionKind, FailureKind, HangKind, Operand, Process};
+use relive_debuginfo::frames;
+use relive_languages::exceptions::{self, Fate};
 use relive_processes::launch::signals;
 use relive_processes::launch::supervise::Outcome;
+use relive_store::failure::FailedProcess;
 use relive_timeline::frame_json;
-use serde_json::{Value, json};
 
 impl Cause {
     /// The answer as one object.
-    pub fn json(&self) -> Value {
-        let process = &self.process;
-        let arguments = process.arguments.as_ref();
-        let mut all = json!({
-            "process": {
-                "number": process.number,
-                "program": process.program.as_ref().map(|path| path.to_string_lossy()),
-                "arguments": arguments.map(|words| words.iter().map(|word| word.to_string_lossy()).collect::<Vec<_>>()),
-                "status": if let Some(Outcome::Exited(code)) = process.outcome { Some(code) } else { None },
-                "signal": if let Some(Outcome::Killed(it)) = process.outcome { Some(signals::name(it)) } else { None },
-            },
-            "failure": null,
-            "at": null,
-            "exception": null,
-            "chains": [],
-            "locks": self.left,
-            "notes": [],
-            "debug_command": self.debug_command(),
-        });
+    pub fn json(&self) -> Answer {
+        let mut all = Answer {
+            process: process(&self.process),
+            failure: None,
+            at: None,
+            exception: None,
+            chains: Vec::new(),
+            locks: self.left.clone(),
+            notes: Vec::new(),
+            debug_command: self.debug_command(),
+        };
         match &self.finding {
             Finding::NoFailure { crashed } => {
-                all["notes"] = crashed.iter().map(|number| format!("process {number} crashed")).collect();
+                all.notes = crashed.iter().map(|number| format!("process {number} crashed")).collect();
             }
-            Finding::StillRunning(report) => all["locks"] = json!(report),
+            Finding::StillRunning(report) => all.locks = Some(*report.clone()),
             Finding::HandledCrash(report) | Finding::Hang(report) => {
-                all["failure"] = json!({ "kind": if report.has_deadlock() { "deadlock" } else { "unfinished" } });
-                all["locks"] = json!(report);
+                let kind = if report.has_deadlock() { HangKind::Deadlock } else { HangKind::Unfinished };
+                all.failure = Some(answer::Failure::Hang { kind });
+                all.locks = Some(*report.clone());
             }
             Finding::Explained(explanation) => {
-                if explanation.failure == Failure::Position {
-                    all["at"] = site(&explanation.site);
-                } else if process.outcome != Some(Outcome::Exited(0)) {
-                    all["failure"] = failure(explanation.failure, &explanation.site);
+                all.at = (explanation.failure == Failure::Position).then(|| site(&explanation.site));
+                if self.process.outcome != Some(Outcome::Exited(0)) {
+                    all.failure = failure(explanation.failure, &explanation.site);
                 }
-                if let Some(exception) = &explanation.exception {
-                    all["exception"] = super::exception::json(exception, frame_json);
-                }
-                all["chains"] = explanation.chains.iter().map(|it| chain(self, it)).collect();
-                all["notes"] = json!(explanation.notes);
+                all.exception = explanation.exception.as_ref().map(exception);
+                all.chains = explanation.chains.iter().map(|it| chain(self, it)).collect();
+                all.notes.clone_from(&explanation.notes);
             }
         }
         all
     }
 }
 
-fn hexadecimal(address: Option<u64>) -> Value {
-    json!(address.map(|address| format!("{address:#x}")))
+fn process(process: &FailedProcess) -> Process {
+    let arguments = process.arguments.as_ref();
+    Process {
+        number: process.number,
+        program: process.program.as_ref().map(|path| path.to_string_lossy().into_owned()),
+        arguments: arguments.map(|words| words.iter().map(|word| word.to_string_lossy().into_owned()).collect()),
+        status: if let Some(Outcome::Exited(code)) = process.outcome { Some(code) } else { None },
+        signal: if let Some(Outcome::Killed(it)) = process.outcome { Some(signals::name(it)) } else { None },
+    }
 }
 
-fn failure(failure: Failure, at: &Site) -> Value {
+fn hexadecimal(address: u64) -> String {
+    format!("{address:#x}")
+}
+
+fn failure(failure: Failure, at: &super::Site) -> Option<answer::Failure> {
     let (kind, address) = match failure {
-        Failure::BadAccess { address, writes: false } => ("bad_read", Some(address)),
-        Failure::BadAccess { address, writes: true } => ("bad_write", Some(address)),
-        Failure::BadJump { address } => ("bad_jump", Some(address)),
-        Failure::DoubleFree { address } => ("double_free", Some(address)),
-        Failure::BadFree { address } => ("bad_free", Some(address)),
-        Failure::Division { .. } => ("division", None),
-        Failure::Trap(_) => ("floating_point", None),
-        Failure::StackOverflow => ("stack_overflow", None),
-        Failure::CorruptHeap => ("corrupt_heap", None),
-        Failure::Abort => ("abort", None),
-        Failure::Panic => ("panic", None),
-        Failure::FailedTest => ("failed_test", None),
-        Failure::Signal => ("signal", None),
-        Failure::Position => ("position", None),
-        Failure::Exit => ("exit", None),
-        Failure::Unfinished => ("unfinished", None),
+        Failure::BadAccess { address, writes: false } => (FailureKind::BadRead, Some(address)),
+        Failure::BadAccess { address, writes: true } => (FailureKind::BadWrite, Some(address)),
+        Failure::BadJump { address } => (FailureKind::BadJump, Some(address)),
+        Failure::DoubleFree { address } => (FailureKind::DoubleFree, Some(address)),
+        Failure::BadFree { address } => (FailureKind::BadFree, Some(address)),
+        Failure::Division { .. } => (FailureKind::Division, None),
+        Failure::Trap(_) => (FailureKind::FloatingPoint, None),
+        Failure::StackOverflow => (FailureKind::StackOverflow, None),
+        Failure::CorruptHeap => (FailureKind::CorruptHeap, None),
+        Failure::Abort => (FailureKind::Abort, None),
+        Failure::Panic => (FailureKind::Panic, None),
+        Failure::FailedTest => (FailureKind::FailedTest, None),
+        Failure::Signal => (FailureKind::Signal, None),
+        Failure::Exit => (FailureKind::Exit, None),
+        Failure::Unfinished => (FailureKind::Unfinished, None),
+        Failure::Position => return None,
     };
-    let mut all = site(at);
-    all["kind"] = json!(kind);
-    all["address"] = hexadecimal(address);
-    all["trap"] = if let Failure::Trap(trap) = failure { json!(trap) } else { Value::Null };
-    all
+    let trap = if let Failure::Trap(trap) = failure { Some(trap) } else { None };
+    Some(answer::Failure::At { kind, address: address.map(hexadecimal), trap, site: Box::new(site(at)) })
+}
+
+fn exception(raised: &exceptions::Exception) -> Exception {
+    Exception {
+        kind: match raised.fate {
+            Fate::Uncaught => ExceptionKind::Uncaught,
+            Fate::FailedTest => ExceptionKind::FailedTest,
+            Fate::HandledAtExit => ExceptionKind::HandledAtExit,
+            Fate::EndedThread => ExceptionKind::EndedThread,
+            Fate::Cause => ExceptionKind::Cause,
+            Fate::InSameGroup => ExceptionKind::InSameGroup,
+            Fate::Printed => ExceptionKind::Printed,
+        },
+        text: raised.text.clone(),
+        place: frames::user_frame(&raised.stack).map(frame_json),
+        stack: raised.stack.iter().map(frame_json).collect(),
+        related: raised.related.iter().map(exception).collect(),
+    }
 }
 
 /// The keys of a place.
-pub fn site(site: &Site) -> Value {
-    json!({
-        "rank": site.rank,
-        "process": site.process,
-        "thread": site.thread,
-        "logical_thread": site.logical_thread,
-        "position": site.position,
-        "place": frame_json(&site.place),
-        "source": site.source,
-        "stack": site.stack.iter().map(frame_json).collect::<Value>(),
-        "locks": site.locks,
-    })
+pub fn site(site: &super::Site) -> Site {
+    Site {
+        rank: site.rank,
+        process: site.process,
+        thread: site.thread.clone(),
+        logical_thread: site.logical_thread.clone(),
+        position: site.position.clone(),
+        place: frame_json(&site.place),
+        source: site.source.clone(),
+        stack: site.stack.iter().map(frame_json).collect(),
+        locks: site.locks.clone(),
+    }
 }
 
-fn chain(cause: &Cause, chain: &Chain) -> Value {
-    let with_computation = |it: &Link| {
-        let mut all = link(it);
-        all["computation"] = json!(it.computation.as_ref().map(|known| computation(cause, &it.site, known)));
-        all
+fn chain(cause: &Cause, chain: &super::Chain) -> Chain {
+    let with_computation = |it: &super::Link| ChainLink {
+        link: link(it),
+        computation: it.computation.as_ref().map(|known| computation(cause, &it.site, known)),
     };
-    let links: Value = chain.links.iter().map(with_computation).collect();
-    json!({ "subject": chain.subject, "links": links, "end": chain.end, "command": cause.command_after(chain) })
+    let links = chain.links.iter().map(with_computation).collect();
+    Chain { subject: chain.subject, links, end: chain.end, command: cause.command_after(chain) }
 }
 
-fn computation(cause: &Cause, site: &Site, computation: &Computation) -> Value {
-    let operands =
-        computation.operands.iter().map(|it| json!({ "value": it.value, "command": cause.operand_command(site, it) }));
+fn computation(cause: &Cause, site: &super::Site, computation: &super::Computation) -> Computation {
+    let operand = |it: &super::Operand| Operand { value: it.value.clone(), command: cause.operand_command(site, it) };
+    let operands = computation.operands.iter().map(operand).collect();
     let (followed, rule) = computation.followed.unzip();
-    let operands: Value = operands.collect();
-    json!({ "expression": computation.expression, "operands": operands, "followed": followed, "rule": rule })
+    Computation { expression: computation.expression.clone(), operands, followed, rule }
 }
 
 /// The keys of a link.
-pub fn link(link: &Link) -> Value {
-    let mut all = site(&link.site);
-    all["kind"] = json!(link.action);
-    all["address"] = hexadecimal(link.address);
-    all["size"] = json!(Some(link.size).filter(|&size| size > 0));
-    all["variable"] = json!(link.variable);
-    all["value"] = json!(link.value);
-    all["mpi_function"] = json!(link.mpi_function.map(|name| format!("MPI_{name}")));
-    all["is_part"] = json!(link.is_part);
-    all["is_local"] = json!(link.is_local);
-    all["call"] = json!(link.call);
-    all["races"] = json!(link.races);
-    all
+pub fn link(link: &super::Link) -> Link {
+    Link {
+        kind: link.action,
+        address: link.address.map(hexadecimal),
+        size: Some(link.size).filter(|&size| size > 0),
+        variable: link.variable.clone(),
+        value: link.value.clone(),
+        mpi_function: link.mpi_function.map(|name| format!("MPI_{name}")),
+        is_part: link.is_part,
+        is_local: link.is_local,
+        call: link.call.clone(),
+        races: link.races,
+        site: site(&link.site),
+    }
 }

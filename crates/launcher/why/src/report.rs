@@ -5,6 +5,7 @@ use relive_checkpoints::operands::Slot;
 use relive_debuginfo::names::Frame;
 use relive_languages::Language;
 use relive_languages::exceptions::Exception;
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::ffi::OsString;
 
@@ -80,7 +81,7 @@ pub enum Failure {
 }
 
 /// A floating-point exception.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Trap {
     /// `FE_INVALID`
@@ -96,7 +97,7 @@ pub enum Trap {
 }
 
 /// A system call that has failed.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct FailedCall {
     /// The kernel's name for it.
     pub name: &'static str,
@@ -147,7 +148,7 @@ pub struct Chain {
 }
 
 /// What a further chain is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Subject {
     /// The size of the block that was overrun.
@@ -225,7 +226,7 @@ pub struct Operand {
 }
 
 /// Why an operand is taken to explain a result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Rule {
     /// There is no other.
@@ -260,8 +261,8 @@ pub enum Rule {
     Added,
 }
 
-/// The kind of a [`Link`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// The kind of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
     /// The variable that the user named had the value.
@@ -296,8 +297,8 @@ pub enum Action {
     Closed,
 }
 
-/// Why a [`Chain`] ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// Why a chain ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum End {
     /// The value is a constant, or the address of a variable.

@@ -5,9 +5,9 @@ use crate::{message, open, output};
 use anyhow::{Context, Result, bail};
 use relive_hunt::recipes::{Reach, Recipe};
 use relive_hunt::{Failure, Summary};
+use relive_json::hunt::Again;
 use relive_store::RECIPE;
 use relive_store::unpack::is_packed;
-use serde_json::{Value, json};
 use std::path::Path;
 
 /// Reads the recipe that `named` is, or that the trace of this name has.
@@ -63,9 +63,13 @@ pub(super) fn report_no_failure(recipe: &Recipe, summary: &Summary, seconds: f64
     }
 }
 
-pub(super) fn json(recipe: &Recipe, summary: &Summary) -> Value {
-    json!({
-        "old_build": recipe.old_build, "old_failure": recipe.failure, "aimed": summary.aimed,
-        "places": summary.places, "reached": has_reached(summary), "holds": summary.holds,
-    })
+pub(super) fn json<'a>(recipe: &'a Recipe, summary: &'a Summary) -> Again<'a> {
+    Again {
+        old_build: recipe.old_build,
+        old_failure: &recipe.failure,
+        aimed: summary.aimed,
+        places: &summary.places,
+        reached: has_reached(summary),
+        holds: &summary.holds,
+    }
 }

@@ -8,15 +8,15 @@ use crate::{embedded, message, output};
 use anyhow::Result;
 use indicatif::ProgressStyle;
 use relive_hunt::recipes::make_recipe;
-use relive_hunt::report::{Report, compare, headline};
+use relive_hunt::report::{Report, Verdict, compare, headline};
 use relive_hunt::{self as hunt, BySchedule, Catch, Explanation, Failure, Pair, RUNS_MAX};
+use relive_json::hunt::why::{Decider, Details, OfProgram, Schedule, Why};
 use relive_processes::private_folder;
 use relive_store::RECIPE;
 use relive_timeline::interleaving::Comparison;
 use relive_trace::job::is_job;
 use relive_trace::stalls::Location;
 use relive_why::scene_at;
-use serde_json::{Value, json};
 use std::cell::Cell;
 use std::ffi::OsString;
 use std::fs;
@@ -29,7 +29,7 @@ const LOG_COLUMNS: usize = 160;
 const COLUMNS_MIN: usize = 80;
 
 /// Explains the failure, and returns that as JSON. `kept` are the files of its trace, which a simpler one may replace.
-pub(super) fn show(catch: Catch<'_>, kept: &[OsString], limit: Limit, options: &HuntArgs) -> Value {
+pub(super) fn show(catch: Catch<'_>, kept: &[OsString], limit: Limit, options: &HuntArgs) -> Option<Why> {
     let (found, folder) = (catch.found, &*catch.found.trace);
     // The runs of a hunt read no standard input, and neither may their replays.
     let _ = fs::File::open("/dev/null").map(rustix::stdio::dup2_stdin);
@@ -53,14 +53,16 @@ pub(super) fn show(catch: Catch<'_>, kept: &[OsString], limit: Limit, options: &
             on_end();
             let mut report = show_explanation(&explanation, catch, kept, runs.get(), limit, options)?;
             other_failure.as_ref().inspect(|it| message::say(format_args!("there is another failure: a run {it}")));
-            report["other_failure"] = other_failure.into();
+            if let Details::Program(details) = &mut report.details {
+                details.other_failure = other_failure;
+            }
             Ok(report)
         })
     };
     on_end();
     // An error is only reported, because the trace is worth having without more.
     let complain = |error: &anyhow::Error| message::say(format_args!("can't find what the failure needs: {error:#}"));
-    let Ok(mut report) = refined.inspect_err(complain) else { return Value::Null };
+    let mut report = refined.inspect_err(complain).ok()?;
     // Positions are valid in one trace only.
     if options.json && folder.join(ORIGINAL).exists() {
         cause = find(limit);
@@ -71,9 +73,9 @@ pub(super) fn show(catch: Catch<'_>, kept: &[OsString], limit: Limit, options: &
         parts.extend(path.map(|path| format!("{what}: {}", output::command([path.as_os_str()]))));
     }
     message::say(parts.join("; "));
-    report["cause"] = cause.and_then(Result::ok).map(|cause| cause.json()).into();
-    report["runs"] = runs.get().into();
-    report
+    report.cause = cause.and_then(Result::ok).map(|cause| cause.json());
+    report.runs = runs.get();
+    Some(report)
 }
 
 fn show_cause(cause: Option<&Result<Cause>>, folder: &Path) {
@@ -89,11 +91,11 @@ fn show_cause(cause: Option<&Result<Cause>>, folder: &Path) {
 fn with_report<T>(folder: &Path, limit: Limit, work: impl FnOnce(Report<'_>) -> T) -> T {
     let complain = |error: &anyhow::Error| message::say(format_args!("can't find a line: {error:#}"));
     let scene_at = &|at: &Location| limit.within(|| Ok(scene_at(open(folder)?, at)?)).inspect_err(complain).ok();
-    work(Report { folder, scene_at, site_json: cause::json::site, on_line: message::say })
+    work(Report { folder, scene_at, on_line: message::say })
 }
 
 /// The verdict, and its sentence.
-fn verdict(explanation: &Explanation, has_passed: bool, runs: u64) -> (&'static str, String) {
+fn verdict(explanation: &Explanation, has_passed: bool, runs: u64) -> (Verdict, String) {
     let (verdict, sentence) = match explanation {
         Explanation::Pair(pair) => {
             let (verdict, sentence) = headline(&pair.cause);
@@ -101,28 +103,32 @@ fn verdict(explanation: &Explanation, has_passed: bool, runs: u64) -> (&'static 
         }
         Explanation::DoesNotRepeat(inputs) if !inputs.is_empty() => {
             return (
-                "does-not-repeat",
+                Verdict::DoesNotRepeat,
                 format!("the failure does not repeat with its schedule: {}", inputs.join("; ")),
             );
         }
         Explanation::DoesNotRepeat(_) => {
-            ("does-not-repeat", "relive could not make the failure happen again, and found no input that differed")
+            (Verdict::DoesNotRepeat, "relive could not make the failure happen again, and found no input that differed")
         }
         Explanation::AlwaysFails if has_passed => (
-            "no-passing-trial",
+            Verdict::NoPassingTrial,
             "the hunt had a passing run, but no schedule passed with the inputs of the failing one",
         ),
         Explanation::AlwaysFails => {
-            ("always-fails", "no schedule passed, so the failure may not depend on the schedule")
+            (Verdict::AlwaysFails, "no schedule passed, so the failure may not depend on the schedule")
         }
         Explanation::OutOfTime if runs >= RUNS_MAX => {
-            ("out-of-time", "no cause was confirmed within the most runs that relive makes")
+            (Verdict::OutOfTime, "no cause was confirmed within the most runs that relive makes")
         }
         Explanation::OutOfTime => {
-            ("out-of-time", "the time was up, so no cause is confirmed; give the hunt more --time")
+            (Verdict::OutOfTime, "the time was up, so no cause is confirmed; give the hunt more --time")
         }
-        Explanation::TooLong => ("too-long", "the run has too many context switches to shrink; hunt in a single test"),
-        Explanation::Interrupted => ("interrupted", "shrinking was interrupted; the trace is that of the hunt's run"),
+        Explanation::TooLong => {
+            (Verdict::TooLong, "the run has too many context switches to shrink; hunt in a single test")
+        }
+        Explanation::Interrupted => {
+            (Verdict::Interrupted, "shrinking was interrupted; the trace is that of the hunt's run")
+        }
     };
     (verdict, sentence.to_owned())
 }
@@ -134,42 +140,42 @@ fn show_explanation(
     runs: u64,
     limit: Limit,
     options: &HuntArgs,
-) -> Result<Value> {
+) -> Result<Why> {
     let (verdict, sentence) = verdict(explanation, catch.summary.passed > 0, runs);
     message::say(sentence);
-    let inputs = if let Explanation::DoesNotRepeat(inputs) = explanation { &inputs[..] } else { &[] };
-    let mut report =
-        json!({ "verdict": verdict, "confirmed": false, "inputs": inputs, "schedule": null, "recipe": null });
+    let inputs = if let Explanation::DoesNotRepeat(inputs) = explanation { inputs.clone() } else { Vec::new() };
+    let mut report = Why { inputs, ..Why::new(verdict, Details::Program(OfProgram::default())) };
     let Explanation::Pair(pair) = explanation else { return Ok(report) };
     let (folder, [failing, passing]) = (&*catch.found.trace, pair.traces());
     [ORIGINAL, PASSING].into_iter().try_for_each(|name| private_folder::create(&folder.join(name)))?;
     kept.iter().try_for_each(|name| fs::rename(folder.join(name), folder.join(ORIGINAL).join(name)))?;
     keep(&failing, folder)?;
     keep(&passing, &folder.join(PASSING))?;
-    report["confirmed"] = pair.is_confirmed.into();
-    let mut comparison = None;
+    let mut details = OfProgram { confirmed: pair.is_confirmed, ..OfProgram::default() };
     if let hunt::Cause::Schedule(schedule) = &pair.cause {
-        (report["schedule"], comparison) = show_schedules(pair, schedule, folder, limit);
-        report["reorderings"] = fences::show(pair, folder, limit);
+        report.schedule = Some(show_schedules(pair, schedule, folder, limit));
+        details.reorderings = Some(fences::show(pair, folder, limit));
     } else {
-        report["decider"] = with_report(folder, limit, |report| report.make(&pair.cause));
-        report["decider"]["passing_trace"] = folder.join(PASSING).to_string_lossy().into();
+        let passing_trace = folder.join(PASSING).to_string_lossy().into_owned();
+        let trigger = with_report(folder, limit, |report| report.make(&pair.cause));
+        details.decider = trigger.map(|trigger| Decider { passing_trace, trigger });
     }
+    let comparison = report.schedule.as_ref().and_then(|schedule| schedule.steps.as_ref());
     let save = || -> Result<()> {
-        let recipe = make_recipe(catch, (pair, folder), comparison.as_ref(), &embedded::runtime()?, limit.0)?;
+        let recipe = make_recipe(catch, (pair, folder), comparison, &embedded::runtime()?, limit.0)?;
         Ok(recipe.write(&folder.join(RECIPE))?)
     };
     match with_spinner("trying a recipe for --again", options.quiet, || limit.within(save)) {
         Ok(()) => {
             message::say(format_args!("to check a fix: {}", summary::next_hunt(options, Some(folder))));
-            report["recipe"] = folder.join(RECIPE).to_string_lossy().into();
+            details.recipe = Some(folder.join(RECIPE).to_string_lossy().into_owned());
         }
         Err(error) => message::say(format_args!("there is no recipe for --again: {error:#}")),
     }
-    Ok(report)
+    Ok(Why { details: Details::Program(details), ..report })
 }
 
-fn show_schedules(pair: &Pair, schedule: &BySchedule, folder: &Path, limit: Limit) -> (Value, Option<Comparison>) {
+fn show_schedules(pair: &Pair, schedule: &BySchedule, folder: &Path, limit: Limit) -> Schedule {
     let passing = folder.join(PASSING);
     let compared =
         || -> Result<Comparison> { Ok(compare(pair, [folder, &passing], &embedded::runtime()?, limit.for_replays())?) };
@@ -181,9 +187,11 @@ fn show_schedules(pair: &Pair, schedule: &BySchedule, folder: &Path, limit: Limi
     if let Some(comparison) = comparison.as_ref().filter(|it| !it.failing.is_empty()) {
         comparison.side_by_side(columns - "relive: ".len()).iter().for_each(message::say);
     }
-    let json = json!({
-        "preemptions": schedule.preemptions, "preemptions_before": schedule.preemptions_before,
-        "minimal": schedule.is_minimal, "passing_trace": passing.to_string_lossy(), "steps": comparison,
-    });
-    (json, comparison)
+    Schedule {
+        preemptions: schedule.preemptions,
+        preemptions_before: schedule.preemptions_before,
+        minimal: schedule.is_minimal,
+        passing_trace: passing.to_string_lossy().into_owned(),
+        steps: comparison,
+    }
 }

@@ -5,9 +5,9 @@ use crate::message;
 use anyhow::Result;
 use relive_debuginfo::frames;
 use relive_hunt::Pair;
+use relive_json::hunt::why;
 use relive_timeline::printable;
 use relive_why::{Link, Reordering, reordering};
-use serde_json::{Value, json};
 use std::path::Path;
 
 /// The most stores that are described. Each takes a replay.
@@ -36,16 +36,14 @@ fn say(found: &Reordering) {
 }
 
 /// Prints the reorderings in the failing run, whose trace is `folder`, and returns them as JSON.
-pub(super) fn show(pair: &Pair, folder: &Path, limit: super::limit::Limit) -> Value {
+pub(super) fn show(pair: &Pair, folder: &Path, limit: super::limit::Limit) -> Vec<why::Reordering> {
     let mut all = Vec::new();
     for (process, ticket) in pair.buffering_runs().into_iter().rev().take(STORES_MAX) {
         let find = || -> Result<Reordering> { Ok(reordering(super::report::open(folder)?, process, ticket)?) };
         match limit.within(find) {
             Ok(found) => {
                 say(&found);
-                all.push(
-                    json!({ "store": link(&found.store), "loads": found.loads.iter().map(link).collect::<Value>() }),
-                );
+                all.push(why::Reordering { store: link(&found.store), loads: found.loads.iter().map(link).collect() });
             }
             Err(error) => message::say(format_args!("can't name the buffered store: {error:#}")),
         }
@@ -55,5 +53,5 @@ pub(super) fn show(pair: &Pair, folder: &Path, limit: super::limit::Limit) -> Va
             "the same schedule passes without that: a fence or a sequentially consistent store belongs between them",
         );
     }
-    all.into()
+    all
 }

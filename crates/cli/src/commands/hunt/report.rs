@@ -10,6 +10,8 @@ use relive_checkpoints::arguments::arguments_of;
 use relive_dump::describe::why_it_ends;
 use relive_hunt::report::{describe as describe_change, describe_all};
 use relive_hunt::{Catch, Doubt, Failure, Found, HuntOptions, Summary};
+use relive_json::hunt::why::Why;
+use relive_json::hunt::{self as json, Kind, OwnCost, Process, Run};
 use relive_mpi::JobTrace;
 use relive_processes::launch::signals::is_asked_to_end;
 use relive_processes::launch::supervise::Outcome;
@@ -21,7 +23,7 @@ use relive_timeline::locks::Report;
 use relive_timeline::printable;
 use relive_trace::job::is_job;
 use relive_trace::recording::Recording;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io;
@@ -61,16 +63,16 @@ fn show_output([stdout, stderr]: &[PathBuf; 2], options: &HuntArgs) -> Result<()
 }
 
 /// The kind of a failure, and a sentence. Only the replay shows whether the processes of a run that took too long wait for each other.
-fn describe(failure: Failure, locks: Option<&Report>, options: &HuntArgs) -> (&'static str, String) {
+fn describe(failure: Failure, locks: Option<&Report>, options: &HuntArgs) -> (Kind, String) {
     match failure {
-        Failure::Ended(outcome @ Outcome::Exited(_)) => ("exit", format!("the program {}", outcome.describe())),
-        Failure::Ended(outcome) => ("signal", format!("the program {}", outcome.describe())),
+        Failure::Ended(outcome @ Outcome::Exited(_)) => (Kind::Exit, format!("the program {}", outcome.describe())),
+        Failure::Ended(outcome) => (Kind::Signal, format!("the program {}", outcome.describe())),
         Failure::Timeout if !locks.is_some_and(Report::has_deadlock) => {
-            ("timeout", format!("the program took over {}", humantime::format_duration(options.timeout)))
+            (Kind::Timeout, format!("the program took over {}", humantime::format_duration(options.timeout)))
         }
-        Failure::Deadlock | Failure::Timeout => ("deadlock", "the program deadlocked".to_owned()),
-        Failure::Check(outcome) => ("check", format!("the check {}", outcome.describe())),
-        Failure::Race => ("race", "the program has a data race".to_owned()),
+        Failure::Deadlock | Failure::Timeout => (Kind::Deadlock, "the program deadlocked".to_owned()),
+        Failure::Check(outcome) => (Kind::Check, format!("the check {}", outcome.describe())),
+        Failure::Race => (Kind::Race, "the program has a data race".to_owned()),
     }
 }
 
@@ -78,8 +80,8 @@ pub(super) fn command(words: &[&str], folder: &Path) -> String {
     output::command(["relive"].iter().chain(words).map(OsStr::new).chain([folder.as_os_str()]))
 }
 
-/// The number of the process in which the failure began, a sentence about it, and its JSON.
-fn name_process(folder: &Path, locks: Option<&Report>, limit: Limit) -> Option<(u32, String, Value)> {
+/// The process in which the failure began, and a sentence about it.
+fn name_process(folder: &Path, locks: Option<&Report>, limit: Limit) -> Option<(Process, String)> {
     let replayer = open(folder).ok()?;
     let process = match locks.and_then(Report::deadlocked_process) {
         Some(number) => describe_process(replayer.recording(), folder, number)?,
@@ -91,8 +93,8 @@ fn name_process(folder: &Path, locks: Option<&Report>, limit: Limit) -> Option<(
     let ending = process.outcome.map_or("did not end".to_owned(), Outcome::describe);
     let sentence =
         format!("process {number} {ending}: {}", printable(output::command(arguments.iter().map(AsRef::as_ref))));
-    let arguments: Vec<_> = arguments.iter().map(|word| word.to_string_lossy()).collect();
-    Some((number, sentence, json!({ "number": number, "arguments": arguments, "ending": ending })))
+    let arguments = arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+    Some((Process { number, arguments, ending }, sentence))
 }
 
 /// Names the rank that failed first, if `folder` holds a job that has one.
@@ -102,7 +104,7 @@ fn name_rank(folder: &Path) -> Option<u32> {
     trace.failed_first().map(|(rank, _)| rank)
 }
 
-fn show_doubt(doubt: Doubt, failure: Failure) -> Value {
+fn show_doubt(doubt: Doubt, failure: Failure) -> OwnCost {
     let measured =
         doubt.slowdown.map_or("there was no time left to compare it with a native run".to_owned(), |slowdown| {
             format!("the run was {slowdown:.1} times slower than a native one, which passed")
@@ -114,7 +116,7 @@ fn show_doubt(doubt: Doubt, failure: Failure) -> Value {
             "can't tell whether relive's own cost used up a time limit of the program: {measured}"
         ));
     }
-    json!({ "slowdown": doubt.slowdown })
+    OwnCost { slowdown: doubt.slowdown }
 }
 
 fn show_races(folder: &Path, options: &HuntArgs) -> Result<Value> {
@@ -124,7 +126,7 @@ fn show_races(folder: &Path, options: &HuntArgs) -> Result<Value> {
 }
 
 /// Prints how the run has failed and what relive had done to it, and returns that as JSON.
-fn show_failure(found: &Found, locks: Option<&Report>, options: &HuntArgs) -> Value {
+fn show_failure(found: &Found, locks: Option<&Report>, options: &HuntArgs) -> Run {
     // The kind of a job's hang has always been `timeout`.
     let (kind, what) = describe(found.failure, locks.filter(|_| !is_job(&found.trace)), options);
     let (run, seed, strategy) = (found.run, found.chaos.seed, &found.chaos.strategy);
@@ -149,11 +151,8 @@ fn show_failure(found: &Found, locks: Option<&Report>, options: &HuntArgs) -> Va
     if let Some(recording) = Recording::open(&found.trace).ok().filter(Recording::ends_early) {
         message::say(format_args!("the recording ends before the run did: {}", why_it_ends(&recording, None)));
     }
-    let changes: Value = found.made.iter().map(describe_change).collect();
-    json!({
-        "run": run, "kind": kind, "description": what, "seed": seed, "strategy": strategy, "changes": changes,
-        "beside": found.beside,
-    })
+    let changes = found.made.iter().map(describe_change).collect();
+    Run { run, kind, description: what, seed, strategy: strategy.clone(), changes, beside: found.beside }
 }
 
 /// Returns the failure's description for `--json`.
@@ -164,7 +163,7 @@ pub(super) fn keep_and_report(
     named: Option<&Path>,
     limit: Limit,
     options: &HuntArgs,
-) -> Result<Value> {
+) -> Result<json::Failure> {
     let folder =
         &named.map_or_else(|| Store::from_environment()?.create(&options.program[0]), |it| Ok(it.to_owned()))?;
     let kept = keep(&found.trace, folder)?;
@@ -176,13 +175,12 @@ pub(super) fn keep_and_report(
     // Only the description of a timeout depends on that replay, which takes longer than the run.
     let early = (found.failure != Failure::Timeout).then(|| show_failure(&found, None, options));
     let mut locks = replay();
-    let mut report =
-        early.unwrap_or_else(|| show_failure(&found, locks.as_ref().ok().and_then(Option::as_ref), options));
+    let run = early.unwrap_or_else(|| show_failure(&found, locks.as_ref().ok().and_then(Option::as_ref), options));
     settings.again.inspect(|it| again::report_failure(it.recipe, found.failure, summary));
     let mut process = name_process(folder, locks.as_ref().ok().and_then(Option::as_ref), limit);
-    process.iter().filter(|(number, ..)| *number != 0).for_each(|(_, sentence, _)| message::say(sentence));
+    process.iter().filter(|(it, _)| it.number != 0).for_each(|(_, sentence)| message::say(sentence));
     let rank = name_rank(folder);
-    let mut why = Value::Null;
+    let mut why = None;
     if options.why && found.failure != Failure::Race && !is_asked_to_end() {
         why = explanation::show(
             Catch { options: settings, summary, found: &found, on_trial: &|| {} },
@@ -198,15 +196,18 @@ pub(super) fn keep_and_report(
         message::say(format_args!("can't tell where the threads wait: {error:#}; to try again: {again}"));
     }
     // The trace may be a simpler one now, with other numbers.
-    if folder.join(PASSING).exists() && rank.is_none() && (options.json || process.as_ref().is_some_and(|it| it.0 != 0))
+    if folder.join(PASSING).exists()
+        && rank.is_none()
+        && (options.json || process.as_ref().is_some_and(|(it, _)| it.number != 0))
     {
         locks = replay();
         process = name_process(folder, locks.as_ref().ok().and_then(Option::as_ref), limit);
     }
-    let has_doubt = report["kind"] != "deadlock" && why["decider"].is_null();
+    let has_doubt = run.kind != Kind::Deadlock && !why.as_ref().is_some_and(Why::has_decider);
     let own_cost = found.doubt.filter(|_| has_doubt).map(|doubt| show_doubt(doubt, found.failure));
     let races = (found.failure == Failure::Race).then(|| show_races(folder, options)).transpose()?;
-    let (number, _, process) = process.unwrap_or_default();
+    let process = process.map(|(process, _)| process);
+    let number = process.as_ref().map_or(0, |it| it.number);
     let debug = match number {
         _ if let Some(rank) = rank => command(&["replay", "--gdb", "--rank", &rank.to_string()], folder),
         _ if races.is_some() => command(&["replay", "--gdb", "--at-race", "1"], folder),
@@ -216,10 +217,6 @@ pub(super) fn keep_and_report(
     let replay = command(&["replay"], folder);
     message::say(format_args!("to debug it: {debug}"));
     message::say(format_args!("to replay it: {replay}"));
-    let more = json!({
-        "trace": folder.to_string_lossy(), "replay": replay, "debug": debug, "process": process, "rank": rank,
-        "locks": locks.ok(), "races": races, "why": why, "own_cost": own_cost,
-    });
-    report.as_object_mut().zip(more.as_object()).map(|(report, more)| report.extend(more.clone())).expect("objects");
-    Ok(report)
+    let (trace, locks) = (folder.to_string_lossy().into_owned(), locks.ok().flatten());
+    Ok(json::Failure { run, trace, replay, debug, process, rank, locks, races, why, own_cost })
 }

@@ -3,43 +3,12 @@
 use crate::output::{self, Align};
 use anyhow::Result;
 use relive_dump::describe::{first_failure, status};
+use relive_json::stats::job::{JobStats, RankStats};
 use relive_mpi::{Calls, JobTrace};
 use relive_trace::manifest::Text;
 use relive_trace::recording::Recording;
-use serde::Serialize;
 use std::io::{self, Write};
 use std::path::Path;
-
-#[derive(Serialize)]
-struct JobStats {
-    trace: String,
-    command: String,
-    /// `order` or `self-contained`.
-    kind: &'static str,
-    library: Option<String>,
-    exit_status: u8,
-    died_first: Option<u32>,
-    ranks: Vec<RankStats>,
-}
-
-#[derive(Serialize)]
-struct RankStats {
-    rank: u32,
-    host: String,
-    threads: u32,
-    operations: u64,
-    calls: u64,
-    wildcards: u64,
-    failed_tests: u64,
-    /// Bytes of the entries of its MPI logs.
-    log_bytes: u64,
-    status: String,
-    last_call: String,
-    /// The rank died inside that call.
-    inside_call: bool,
-    /// Its trace lacks large messages, which a replay of their senders supplies.
-    has_gaps: bool,
-}
 
 pub(super) fn run(folder: &Path, json: bool) -> Result<u8> {
     let trace = JobTrace::open(folder)?;

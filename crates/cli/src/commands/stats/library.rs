@@ -4,72 +4,13 @@ use crate::output::{self, Align};
 use anyhow::Result;
 use relive_dump::describe::status_of_part;
 use relive_dump::library::command_of;
+use relive_json::stats::library::{PartStats, ProcessStats, ProcessorStats, Stats, ThreadStats};
 use relive_library_session::{LibraryTrace, Tape};
 use relive_tape::header::Kind;
 use relive_tape::{access, part_id, rpc};
 use relive_trace::manifest::Text;
-use serde::Serialize;
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;
-
-#[derive(Serialize)]
-struct Stats {
-    trace: String,
-    level: &'static str,
-    parts: Vec<PartStats>,
-    /// Accesses to shared objects, and the bytes of the threads' records per access.
-    accesses: u64,
-    bytes_per_access: f64,
-    /// Admitted requests, and the bytes of the processors' records per request.
-    requests: u64,
-    bytes_per_request: f64,
-    processes: Vec<ProcessStats>,
-    threads: Vec<ThreadStats>,
-    processors: Vec<ProcessorStats>,
-}
-
-#[derive(Serialize)]
-struct PartStats {
-    name: String,
-    host: String,
-    command: String,
-    status: String,
-}
-
-#[derive(Serialize)]
-struct ProcessStats {
-    process: usize,
-    part: String,
-    status: String,
-    /// Absent for a forked child.
-    command: Option<String>,
-}
-
-#[derive(Default, Serialize)]
-struct ThreadStats {
-    name: String,
-    process: usize,
-    reads: u64,
-    writes: u64,
-    /// Those of the reads and writes that ended a poll.
-    polls: u64,
-    values: u64,
-    bytes: u64,
-}
-
-#[derive(Default, Serialize)]
-struct ProcessorStats {
-    name: String,
-    process: usize,
-    /// Admitted requests by entry point.
-    entry_points: BTreeMap<String, u64>,
-    /// Requests without an identifier.
-    unrecorded: u64,
-    /// The number of notes of each kind.
-    notes: BTreeMap<&'static str, u64>,
-    bytes: u64,
-}
 
 /// Prints the statistics. The table of threads has at most `shown` rows.
 pub(super) fn run(folder: &Path, is_json: bool, shown: usize) -> Result<u8> {

@@ -5,6 +5,7 @@
 //! estimate how much synchronisation the interceptors miss; they prove nothing.
 
 use iced_x86::{Code, Decoder, DecoderOptions, Instruction, Mnemonic, OpKind, Register};
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::ops::AddAssign;
 
@@ -14,7 +15,7 @@ const FUTEX: u64 = 202;
 const LOOKBACK_INSTRUCTIONS: u64 = 24;
 
 /// Instruction counts for the code of one module.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct CodeCounts {
     /// Instructions decoded.
     pub instructions: u64,

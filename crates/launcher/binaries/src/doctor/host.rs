@@ -10,13 +10,14 @@ use relive_processes::restrictions::{self, AddressSpaceLimit, Restriction};
 use relive_processes::syscalls::{ADDR_NO_RANDOMIZE, QUERY_PERSONALITY, personality};
 use rustix::fs::{Access, MemfdFlags};
 use rustix::thread::MembarrierCommand;
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::env;
 use std::fs;
 use std::path::Path;
 
 /// The result of a check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum State {
     /// The feature works.
@@ -28,7 +29,7 @@ pub enum State {
 }
 
 /// One check of the machine.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Check {
     /// A stable identifier of the check.
     pub name: &'static str,

@@ -13,12 +13,13 @@ use relive_debuginfo::names::ElfBytes;
 use relive_libc_table::{Symbol, Treatment};
 use relive_patch::analysis::functions::CodeAnalysis;
 use relive_patch::nondet;
+use schemars::JsonSchema;
 use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// The role of a module in the program.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
     /// The program itself.
@@ -27,13 +28,12 @@ pub enum Role {
     Library,
     /// The C++ runtime library. The program's own imports show which of its synchronisation is used.
     Cxx,
-    /// A part of glibc. The symbol table in `relive_libc_table` covers its internal locks, so its instructions are not
-    /// counted.
+    /// A part of glibc. relive's table of symbols covers its internal locks, so its instructions are not counted.
     Glibc,
 }
 
 /// A language whose runtime synchronises in its own way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Language {
     /// Go creates threads with `clone` and calls `futex` directly.
@@ -43,7 +43,7 @@ pub enum Language {
 }
 
 /// The findings for one ELF file.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub struct Module {
     /// The path of the file.
     pub path: String,
@@ -51,11 +51,13 @@ pub struct Module {
     pub role: Role,
     /// The source language, if it is one that affects recording.
     pub language: Option<Language>,
-    /// The symbols of the `relive_libc_table` table that this module imports.
+    /// The symbols of relive's table that this module imports.
     #[serde(serialize_with = "with_treatment")]
+    #[schemars(with = "Vec<Import>")]
     pub imports: Vec<&'static Symbol>,
-    /// The symbols of the `relive_libc_table` table that this module exports although it is neither glibc nor libstdc++.
+    /// The symbols of relive's table that this module exports although it is neither glibc nor libstdc++.
     #[serde(serialize_with = "names")]
+    #[schemars(with = "Vec<String>")]
     pub defines: Vec<&'static Symbol>,
     /// The C++ runtime is linked statically, so the guards of function-local statics cannot be intercepted.
     pub guards_inside: bool,
@@ -78,15 +80,26 @@ fn names<S: Serializer>(symbols: &[&'static Symbol], serializer: S) -> Result<S:
     serializer.collect_seq(symbols.iter().map(|symbol| symbol.name))
 }
 
+/// A symbol that a module imports.
+#[derive(Serialize, JsonSchema)]
+struct Import {
+    /// The group of functions to which it belongs.
+    family: &'static str,
+    /// Its name.
+    name: &'static str,
+    /// What relive does with its calls.
+    #[schemars(extend("enum" = Treatment::ALL.map(Treatment::name)))]
+    treatment: &'static str,
+    /// The reason for that.
+    why: &'static str,
+}
+
 fn with_treatment<S: Serializer>(symbols: &[&'static Symbol], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(symbols.iter().map(|symbol| {
-        let treatment = symbol.treatment.name();
-        BTreeMap::from([
-            ("name", symbol.name),
-            ("treatment", treatment),
-            ("family", symbol.family.name()),
-            ("why", symbol.why),
-        ])
+    serializer.collect_seq(symbols.iter().map(|symbol| Import {
+        family: symbol.family.name(),
+        name: symbol.name,
+        treatment: symbol.treatment.name(),
+        why: symbol.why,
     }))
 }
 

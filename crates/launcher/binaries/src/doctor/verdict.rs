@@ -6,13 +6,14 @@ use super::module::{Language, Module, Role};
 use crate::ordered_accesses::declared::Incomplete;
 use relive_libc_table::{Symbol, Treatment};
 use relive_processes::program::GO_ADVICE;
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
 /// How serious a verdict is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Level {
     /// No problem.
@@ -26,7 +27,7 @@ pub enum Level {
 }
 
 /// One conclusion about the program.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Verdict {
     /// The severity.
     pub level: Level,

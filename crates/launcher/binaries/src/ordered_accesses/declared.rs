@@ -25,6 +25,7 @@ use relive_processes::binary_id;
 use relive_processes::launch::Runtime;
 use relive_processes::program::Program;
 use relive_trace::control::ACCESSES_MAX;
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -48,7 +49,7 @@ pub struct FileAtomics {
 }
 
 /// A file whose atomic accesses are not all known.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Incomplete {
     /// The file.
     pub path: PathBuf,

@@ -1,5 +1,6 @@
 //! What the runs of each strategy have cost, so that a hunt can divide its time among them.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 /// A strategy waits while its runs have taken this many times as long as the same number of typical runs, plus the margin.
@@ -8,11 +9,15 @@ const SHARE_FACTOR: f64 = 1.5;
 const SHARE_MARGIN_SECONDS: f64 = 2.0;
 
 /// The runs of one strategy that have not failed.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 struct StrategyCost {
+    /// The strategy's name.
     name: String,
+    /// The number of those runs.
     runs: u32,
+    /// Their duration.
     seconds: f64,
+    /// Their CPU time.
     cpu_seconds: f64,
     /// How often it has had to wait.
     #[serde(skip)]
@@ -20,7 +25,7 @@ struct StrategyCost {
 }
 
 /// The costs of all strategies, in the order of their first runs.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct Costs(Vec<StrategyCost>);
 
 impl Costs {

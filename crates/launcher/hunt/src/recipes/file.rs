@@ -6,6 +6,7 @@ use relive_debuginfo::frames;
 use relive_debuginfo::names::{Frame, base_name};
 use relive_timeline::printable;
 use relive_trace::reader::checksum;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::fs::File;
@@ -59,8 +60,9 @@ pub struct Recipe {
 }
 
 /// How many of some runs have failed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(!deny_unknown_fields)]
 pub struct Rate {
     /// The failed runs.
     pub failed: u32,

@@ -2,23 +2,33 @@
 
 use super::Stack;
 use crate::model::{self, Size, Timeline};
+use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt::Write;
 
 /// How many different ones the text lists.
 const LISTED_MAX: usize = 16;
 
-/// Equal sends or receives that follow each other. A wildcard is `None`.
-#[derive(Debug, Serialize)]
+/// Equal sends or receives that follow each other.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(super) struct Transfer {
+    /// The MPI function.
     function: String,
+    /// The sender's rank in `MPI_COMM_WORLD`; null for a wildcard.
     source: Option<u32>,
+    /// The receiver's rank in `MPI_COMM_WORLD`.
     destination: u32,
+    /// The tag; null for a wildcard.
     tag: Option<i32>,
+    /// The communicator's number; 0 for `MPI_COMM_WORLD`.
     communicator: usize,
+    /// The size, if it is known in bytes.
     bytes: Option<u64>,
+    /// The size, if it is known in elements, as in a trace of `--messages`.
     elements: Option<u64>,
+    /// How many there are.
     times: usize,
+    /// Where the call was made.
     stack: Stack,
 }
 

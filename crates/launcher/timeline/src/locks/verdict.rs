@@ -4,6 +4,7 @@
 //! graph is solved twice, starting from the nodes that need nothing. A node that is not reached even if all unknown waits
 //! end can never go on. One that is reached even if none ends is accounted for. For the others relive can't tell.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 /// The index of a node.
@@ -17,8 +18,9 @@ pub(super) const UNKNOWN: Node = 1;
 pub(super) const NEVER: Node = 2;
 
 /// What is known about a waiter. A run has the lowest verdict of its waiters.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "LockVerdict")]
 pub enum Verdict {
     /// No one can end its wait.
     Deadlock,

@@ -1,11 +1,12 @@
 //! Why some atomic accesses of a file may be unknown.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::PathBuf;
 
 /// What a file lacks for all its atomic accesses to be known. It is displayed after the file's name.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", tag = "lacks", content = "detail")]
 pub enum Gap {
     /// A program or library that may be the user's own has no debug information.
