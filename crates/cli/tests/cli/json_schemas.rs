@@ -3,7 +3,6 @@
 
 mod keys;
 mod outputs;
-mod validator;
 
 use relive_testing::REPOSITORY;
 use schemars::generate::SchemaSettings;

@@ -1,6 +1,6 @@
 //! What the binary prints is valid by its schema, and has no key that the schema does not describe.
 
-use super::{keys, path_of, validator};
+use super::{keys, path_of};
 use relive_testing::mpi::Mpi;
 use relive_testing::needs;
 use relive_testing::site::{Site, line_of};
@@ -12,12 +12,17 @@ const FOUND: i32 = 66;
 /// last one.
 fn conforms(site: &Site, name: &str, line: &str, status: i32) -> Value {
     let schema: Value = serde_json::from_slice(&std::fs::read(path_of(name)).unwrap()).unwrap();
+    let (mut compiler, mut schemas) = (boon::Compiler::new(), boon::Schemas::new());
+    compiler.add_resource(&path_of(name), schema.clone()).unwrap();
+    let index = compiler.compile(&path_of(name), &mut schemas).unwrap();
     let (command, arguments) = line.split_once(' ').unwrap_or((line, ""));
     let printed = site.run(&format!("relive {command} --json {arguments}")).expect_code(status).stdout;
     let mut values: Vec<Value> =
         serde_json::Deserializer::from_slice(&printed).into_iter().map(Result::unwrap).collect();
     for value in &values {
-        assert_eq!(validator::check(&schema, &schema, value), Ok(()), "{line}: {value}");
+        if let Err(error) = schemas.validate(value, index) {
+            panic!("{line}: {error:#}\n{value}");
+        }
         let unknown = keys::undescribed(&schema, value);
         assert!(unknown.is_empty(), "{line}: docs/{name}.schema.json does not describe {unknown:?}");
     }
