@@ -26,7 +26,7 @@ target/field/NAME/SIZE-relive, and so does a trace that fails.
   --runs N         report the medians of N runs; the default is one run, and five with --summary
   --size SIZE      measure only this size
 
-With --summary, it measures the four main uses on a few workloads, and writes bench/summary.md with the README's chart.
+With --summary, it measures both ways to record and `races` on a few workloads, and writes bench/summary.md with the README's chart.
 ";
 /// The option with which the command starts itself in the namespace.
 pub(super) const INSIDE: &str = "--inside-namespace";

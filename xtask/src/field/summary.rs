@@ -1,4 +1,4 @@
-//! `cargo xtask field --summary`: what the four main uses of relive cost on the same real programs, as a table and a chart.
+//! `cargo xtask field --summary`: what recording and `races` cost on the same real programs, as a table and a chart.
 
 use super::checks;
 use super::options::Options;
@@ -13,11 +13,10 @@ use std::path::Path;
 /// Programs in C++, Rust and OpenMP that can be recorded both ways.
 pub(super) const WORKLOADS: [&str; 5] = ["asio", "tbb", "tokio-release", "rayon-release", "eigen"];
 
-/// Each use, and its arguments.
-const USES: [(&str, &str); 4] = [
+/// Each use, and its arguments. A single run says little about a hunt, which `cargo xtask bench --hunt` measures.
+const USES: [(&str, &str); 3] = [
     ("default recording", "record"),
     ("parallel recording", "record --level atomics"),
-    ("one run of a hunt", "record --chaos --seed $ROUND"),
     ("races, with its recording", "races --live"),
 ];
 
@@ -30,11 +29,11 @@ fn measure(entry: &Workload, runs: u32, relive: &Path, folder: &Path) -> Outcome
     let failed = |what: &str| Failure::Other(format!("field: {}: {what}", workload.name));
     let steps = Steps::new(&folder.join(&workload.name), relive)?;
     let mut ratios = Ratios::default();
-    for round in 1..=runs {
+    for _ in 0..runs {
         let (native, _) = checks::run_natively_once(&workload, &steps)?.map_err(|fault| failed(&fault.detail))?;
         for ((_, words), ratios) in USES.iter().zip(&mut ratios) {
             let line = format!(
-                "ROUND={round}; RELIVE_TRACE_DIR=\"$RUN\"/trace exec \"$RELIVE\" {words} -- {}",
+                "RELIVE_TRACE_DIR=\"$RUN\"/trace exec \"$RELIVE\" {words} -- {}",
                 workload.command
             );
             let ended = steps.run("use", &line, Size::Long.limit())?;
@@ -80,10 +79,10 @@ fn chart(means: [[f64; 2]; USES.len()]) -> String {
     let unit = 400.0 / means.as_flattened().iter().copied().fold(1.0, f64::max);
     let native = LEFT + unit;
     let mut svg = format!(
-        r#"<svg xmlns="http://www.w3.org/2000/svg" width="720" height="240" font-family="sans-serif" font-size="14">
+        r#"<svg xmlns="http://www.w3.org/2000/svg" width="720" height="190" font-family="sans-serif" font-size="14">
 <title>The time of each use of relive, over that of a native run</title>
-<rect width="720" height="240" fill="white"/>
-<text x="{native:.0}" y="230" text-anchor="middle">native</text>
+<rect width="720" height="190" fill="white"/>
+<text x="{native:.0}" y="180" text-anchor="middle">native</text>
 "#
     );
     for ((top, (name, _)), pair) in (12..).step_by(50).zip(USES).zip(means) {
@@ -97,7 +96,7 @@ fn chart(means: [[f64; 2]; USES.len()]) -> String {
                 writeln!(svg, r#"<text x="{:.0}" y="{}">{ratio:.1} × {clock} time</text>"#, LEFT + width + 6.0, y + 14);
         }
     }
-    let _ = writeln!(svg, r#"<path d="M{native:.0} 6V214" stroke="black" stroke-dasharray="3"/></svg>"#);
+    let _ = writeln!(svg, r#"<path d="M{native:.0} 6V164" stroke="black" stroke-dasharray="3"/></svg>"#);
     svg
 }
 
@@ -115,7 +114,7 @@ pub(super) fn run(workloads: &[Workload], options: &Options, relive: &Path, fold
          Each [workload](../workloads/field/workloads.toml) runs in its long size, as an ordinary user, and its first round \
          has an empty cache. A cell has the CPU time of all processes over that of the native run in the same round, and in \
          brackets the same for the wall time. Both are medians of the rounds. No program here has a race.\n\n\
-         | workload | {} |\n|---|---|---|---|---|\n",
+         | workload | {} |\n|---|---|---|---|\n",
         USES.map(|(name, words)| format!("{name}: `{words}`")).join(" | ")
     );
     let mut rows = Vec::new();
