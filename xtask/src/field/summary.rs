@@ -32,10 +32,7 @@ fn measure(entry: &Workload, runs: u32, relive: &Path, folder: &Path) -> Outcome
     for _ in 0..runs {
         let (native, _) = checks::run_natively_once(&workload, &steps)?.map_err(|fault| failed(&fault.detail))?;
         for ((_, words), ratios) in USES.iter().zip(&mut ratios) {
-            let line = format!(
-                "RELIVE_TRACE_DIR=\"$RUN\"/trace exec \"$RELIVE\" {words} -- {}",
-                workload.command
-            );
+            let line = format!("RELIVE_TRACE_DIR=\"$RUN\"/trace exec \"$RELIVE\" {words} -- {}", workload.command);
             let ended = steps.run("use", &line, Size::Long.limit())?;
             if ended.status != Some(0) {
                 return Err(failed(&format!("{words} ended with {:?}: {}", ended.status, ended.stderr)));
