@@ -1,5 +1,5 @@
 //! `cargo xtask field`: tries relive on real software as a new user would, and writes `bench/field.md`. With
-//! `--costs` it only measures recording and replay, and writes `bench/costs.md`.
+//! `--costs` it only measures recording and replay, and writes `target/field/costs.md`.
 //!
 //! The command installs and builds the workloads, and then starts itself again in a network namespace with only
 //! loopback. What relive gets wrong is a row of the table. In the field test, a workload that fails natively is an error.
@@ -23,7 +23,6 @@ use std::process::Command;
 use workload::{Size, Workload};
 
 const REPORT: &str = "bench/field.md";
-const COSTS_REPORT: &str = "bench/costs.md";
 /// Brings up loopback, and then gives up the rights of root: some workloads refuse to run with them.
 const ENTER: &str = r#"PATH=$PATH:/usr/sbin ip link set lo up && exec unshare --map-user=65534 --map-group=65534 "$@""#;
 
@@ -48,26 +47,26 @@ pub(crate) fn command(args: &[String]) -> Outcome {
     let relive = options.relive.as_deref().map_or_else(|| Ok(target.join("release/relive")), absolute)?;
     let baseline = options.baseline.as_deref().map(absolute).transpose()?;
     if options.is_inside {
-        let (path, report) = match options.task {
-            Task::Recordings(count) => return record_all(&workloads, count, &relive, &folder),
-            Task::Parallel => return parallel::try_all(&workloads, &relive, &folder),
+        return match options.task {
+            Task::Recordings(count) => record_all(&workloads, count, &relive, &folder),
+            Task::Parallel => parallel::try_all(&workloads, &relive, &folder),
             Task::Costs => {
+                let path = folder.join("costs.md");
                 let plan = costs::Plan { folder, relive, baseline, runs: options.runs.unwrap_or(1) };
-                (COSTS_REPORT, costs::measure_all(&workloads, &options.sizes(), &plan)?)
+                std::fs::write(&path, costs::measure_all(&workloads, &options.sizes(), &plan)?).map_err(at(&path))
             }
-            Task::Summary => return summary::run(&workloads, &options, &relive, &folder),
-            Task::Update => return update_report(&try_all(&workloads, &relive, &folder)?),
+            Task::Summary => summary::run(&workloads, &options, &relive, &folder),
+            Task::Update => update_report(&try_all(&workloads, &relive, &folder)?),
             Task::Test => {
                 let page = report::page(&Machine::describe(), &try_all(&workloads, &relive, &folder)?);
                 print!("\n{page}");
-                (REPORT, page)
+                if options.is_whole_run() {
+                    let path = run::root().join(REPORT);
+                    std::fs::write(&path, page).map_err(at(&path))?;
+                }
+                Ok(())
             }
         };
-        if options.is_whole_run() {
-            let path = run::root().join(path);
-            std::fs::write(&path, report).map_err(at(&path))?;
-        }
-        return Ok(());
     }
     prepare(&workloads, &options, &folder)?;
     if options.relive.is_none() {

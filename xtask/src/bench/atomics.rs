@@ -49,7 +49,7 @@ pub(super) fn measure(paths: &Paths, options: &Options, about: &str) -> Result<S
 {about}
 
 Each thread makes {operations} operations. The times are nanoseconds of processor time for one of them, as medians with
-their intervals, which have at least 95 % from six rounds on.
+their intervals.
 If relive made the threads share a lock or write to a common cache line, the recorded time would
 grow with the second thread, as both times do for the common counter. The trace would also grow faster than the
 number of threads, because it would have to order them.

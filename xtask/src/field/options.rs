@@ -18,9 +18,8 @@ all workloads writes bench/field.md. Each step's output and the trace stay in ta
   --parallel       only try recordings with --level atomics
   --update         replace the rows of the named workloads in bench/field.md, which then says so
 
-With --costs, it measures the CPU and wall time of recording and replay, in a short and a long size. A run of all
-workloads in both sizes, without --relive and --baseline, writes bench/costs.md. Each step's output stays in
-target/field/NAME/SIZE-relive, and so does a trace that fails.
+With --costs, it measures the CPU and wall time of recording and replay, in a short and a long size, and writes
+target/field/costs.md. Each step's output stays in target/field/NAME/SIZE-relive, and so does a trace that fails.
 
   --baseline FILE  also measure this binary, and show its figures in brackets
   --runs N         report the medians of N runs; the default is one run, and five with --summary

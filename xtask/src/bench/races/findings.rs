@@ -98,7 +98,7 @@ fn outcome(paths: &Paths, case: &Case, tool: Tool, built: &Path) -> Verdict {
 }
 
 fn relive(paths: &Paths, case: &Case, built: &Path) -> Result<RunResult, String> {
-    let mut record = paths.relive(&["record", "-q", "--environment", "-o"]);
+    let mut record = paths.relive(&["record", "-q", "--require-inputs", "-o"]);
     record.arg(paths.trace()).arg("--").arg(case.program(Build::Plain, built)).args(case.arguments.split(' '));
     let recorded = isolated::run(&record, LIMIT)?;
     if recorded.status != Some(case.status) {
@@ -144,7 +144,8 @@ pub(super) fn markdown(findings: &[Finding]) -> String {
          if a report names one of its source lines. The other tools run the program \
          directly and analyse the order that occurs; relive replays a recording that it made before. The \
          programs are written so that the same pairs race in every order that they can take. The table names a case by \
-         its source file and its arguments. A tool has failed if it gave no answer.\n\n\
+         its source file and its arguments. A tool has failed if it gave no answer. \
+         `untranslated.c gs` uses the `gs` register, so relive can record it only with `--level sync`.\n\n\
          | tool | races found | missed | false positives | failed |\n|---|---|---|---|---|\n",
         of(true),
         of(false),
