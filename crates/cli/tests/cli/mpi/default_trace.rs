@@ -218,9 +218,10 @@ fn a_gap_whose_sender_is_cut_short_ends_the_replay_with_a_line() {
     let ended = site.run("relive replay --rank 1 T").expect_code(TOOL_FAILED);
     expect_message(&ended, &["MPI_File_write_shared cannot be replayed"]);
     expect_message(&ended, &["MPI_Recv needs a message of rank 0"]);
-    // A limit on the size of files ends the sender's trace as a full disk would.
+    // A limit on the size of files ends the sender's trace as a full disk would. UCX's POSIX shared memory would exceed it
+    // too, and over TCP, MPICH 4.0 now and then hangs in MPI_Finalize, also without relive.
     let limited = "sh -c 'ulimit -f 4000; exec ./guest many' : -n 1 ./guest many";
-    site.run(&format!("UCX_TLS=tcp,self relive record -o F -- $MPIRUN -n 1 {limited}")).expect_code(0);
+    site.run(&format!("UCX_TLS=sysv,self relive record -o F -- $MPIRUN -n 1 {limited}")).expect_code(0);
     let ended = site.run("relive replay F").expect_code(TOOL_FAILED);
     expect_message(&ended, &["MPI_Recv needs a message of rank 0", "its trace is cut short"]);
 }
