@@ -149,7 +149,7 @@ fn goroutines_that_are_left_at_the_exit_are_listed() {
     }
 }
 
-#[test(full)]
+#[test(long)]
 fn a_ticker_that_no_goroutine_reads_hides_no_deadlock() {
     let hunted = hanging("goroutines.go").run("relive hunt -n 1 --seed 1 --timeout 3s $GUEST ticker").expect_code(66);
     expect_parts(&hunted.stderr, &["the program deadlocked", &at("goroutines.go", "leaked")]);

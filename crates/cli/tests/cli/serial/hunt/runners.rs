@@ -6,10 +6,23 @@ use relive_testing::sandbox::Sandbox;
 
 const MANUAL: &str = include_str!("../../../../../../docs/hunt.md");
 
-/// Runs the manual's recipe that has `runner`, for the test `name`. Checks that the report has all `parts`.
-fn recipe(sandbox: &Sandbox, runner: &str, name: &str, parts: &[&str]) {
+/// The manual's recipe that has `runner`, for the test `name`.
+fn recipe_for(runner: &str, name: &str) -> String {
     let line = MANUAL.lines().find(|line| line.starts_with("relive hunt") && line.contains(runner)).unwrap();
-    let hunt = line.replace("relive hunt", "$RELIVE hunt --seed 1").replace("NAME", name);
+    line.replace("relive hunt", "$RELIVE hunt --seed 1").replace("NAME", name)
+}
+
+fn recipe(sandbox: &Sandbox, runner: &str, name: &str, parts: &[&str]) {
+    expect_report(sandbox, &recipe_for(runner, name), parts);
+}
+
+/// Leaves out `--why`, whose trials each pay for the start of the runner.
+fn recipe_without_why(sandbox: &Sandbox, runner: &str, name: &str, parts: &[&str]) {
+    expect_report(sandbox, &recipe_for(runner, name).replace(" --why", ""), parts);
+}
+
+/// Checks that `hunt` finds a failure, and that its report has all `parts`.
+fn expect_report(sandbox: &Sandbox, hunt: &str, parts: &[&str]) {
     let run = shell(sandbox, &format!("export {GO_CACHE} PATH=\"$PATH:$GUESTS\"/../target/tools/conda/bin; {hunt}"));
     assert_eq!(run.status, Some(66), "{run:?}");
     for part in parts {
@@ -43,22 +56,37 @@ fn cargo_with_a_bug_of_crossbeam() {
 }
 
 #[test(full)]
+fn nextest() {
+    needs::NEXTEST.require();
+    let parts = ["--exact the_receiver_may_go_away", "was killed by SIG", "replay --gdb --process"];
+    recipe_without_why(&with_published_bugs(), "cargo nextest", "channel", &parts);
+}
+
+#[test(long)]
 fn nextest_with_a_bug_of_tokio() {
     needs::NEXTEST.require();
     recipe(&with_published_bugs(), "cargo nextest", "oneshot", &["--exact", "oneshot.rs:1037", "oneshot.rs:980"]);
 }
 
-#[test(full)]
-fn pytest() {
+fn with_sleeping_test() -> Sandbox {
     needs::program("pytest").require();
     let sandbox = Sandbox::new();
     succeeds(&sandbox, "cp \"$GUESTS\"/hunt/test_sleep.py .");
-    recipe(
-        &sandbox,
-        "pytest",
-        "sleep",
-        &["the program exited with 1", "raised at test_the_worker_is_done() test_sleep.py:"],
-    );
+    sandbox
+}
+
+#[test(full)]
+fn pytest() {
+    let sandbox = with_sleeping_test();
+    recipe_without_why(&sandbox, "pytest", "sleep", &["the program exited with 1"]);
+    assert!(shell(&sandbox, "$RELIVE replay").stdout.contains("assert [] == [1]"));
+}
+
+#[test(long)]
+fn pytest_with_why() {
+    let sandbox = with_sleeping_test();
+    let parts = ["the program exited with 1", "raised at test_the_worker_is_done() test_sleep.py:"];
+    recipe(&sandbox, "pytest", "sleep", &parts);
     assert!(shell(&sandbox, "$RELIVE replay").stdout.contains("assert [] == [1]"));
 }
 

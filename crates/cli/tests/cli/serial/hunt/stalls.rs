@@ -86,12 +86,19 @@ fn java_has_its_own_lines_and_no_wait_of_the_virtual_machine_is_blamed() {
     assert!(said.lines().any(|line| line.contains("\"Thread-0\"") && is_in_window(line)), "{said}");
 }
 
+fn expect_the_two_calls_of_a_race_between_processes(options: &str) {
+    let decider = explains(&with_guest("hunt/timing/waits.c"), options, "order", "depends-on-stall");
+    assert_eq!([&decider["changes"][0]["process"], &decider["overtaking"]["process"]], [0, 1], "{decider}");
+}
+
 #[test(full)]
-fn the_two_calls_of_a_race_between_processes_are_named_at_both_levels() {
-    for options in ["", "--level syscall"] {
-        let decider = explains(&with_guest("hunt/timing/waits.c"), options, "order", "depends-on-stall");
-        assert_eq!([&decider["changes"][0]["process"], &decider["overtaking"]["process"]], [0, 1], "{decider}");
-    }
+fn the_two_calls_of_a_race_between_processes_are_named() {
+    expect_the_two_calls_of_a_race_between_processes("");
+}
+
+#[test(long)]
+fn the_two_calls_of_a_race_between_processes_are_named_at_the_syscall_level() {
+    expect_the_two_calls_of_a_race_between_processes("--level syscall");
 }
 
 #[test(full)]
