@@ -20,7 +20,7 @@ use relive_patch::syscalls::program_call::is_program_syscall;
 use relive_rt::environment::dispatch::vdso;
 use relive_rt::environment::memory::malloc::{self, Arenas};
 use relive_rt::environment::process::vfork;
-use relive_rt::environment::signals::{altstack, masks};
+use relive_rt::environment::signals::{altstack, fatal, masks};
 use relive_rt::gate::operation::Action;
 use relive_rt::gate::signals::deferred::{self, Arrival};
 use relive_rt::gate::signals::positioned;
@@ -100,15 +100,10 @@ unsafe extern "C" fn before_handler(frame: *mut Frame) -> usize {
         let (disposition, info) = (&DISPOSITIONS[number], &mut *(info as *mut Info));
         let is_mpi_library = disposition.is_mpi_library.load(Ordering::Relaxed);
         if is_mpi_library && steering().is_library_absent() {
-            act_by_default(info);
-            return 0;
+            return act_by_default(info);
         }
         if is_mpi_library {
-            relive_rt::environment::signals::fatal::note_reported(
-                info,
-                &*(context as *const Context),
-                was_on_runtime_stack,
-            );
+            fatal::note_reported(info, &*(context as *const Context), was_on_runtime_stack);
         }
         // The runtime cannot defer a signal in a vfork child, which is about to lose its handlers anyway.
         if vfork::is_child() && !is_fault(info) {
@@ -197,16 +192,21 @@ fn restore_visibility(bits: usize) {
 }
 
 /// Takes the default action in place of a handler of the MPI library, when the library does not run. Its handlers
-/// report a crash and then die.
-fn act_by_default(info: &Info) {
+/// report a crash and then die. Returns the handler to run, or 0.
+fn act_by_default(info: &Info) -> usize {
     install::reset(info.number);
     if !is_fault(info) {
         syscall::tgkill(syscall::getpid(), syscall::gettid(), info.number as u32);
     } else if relive_rt::state::control::has_flag(relive_trace::control::flag::ATOMICS) {
-        // An ordered instruction that faults again would be one more event. So the signal arrives at the return.
+        // An ordered instruction that faults again would be one more event. The runtime's handler must not wait for a
+        // queued copy either: if the return raises `SIGSYS`, the kernel delivers a pending fault first, even a blocked one.
+        if let Some(handler) = fatal::handler_for(info.number as u32) {
+            return handler;
+        }
         syscall::block_signals();
         relive_sys::linux::signal::queue(syscall::getpid(), syscall::gettid(), info);
     }
+    0
 }
 
 /// Turns passthrough off for the duration of a handler, whose system calls are the program's. A handler interrupts a

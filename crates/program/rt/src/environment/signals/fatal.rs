@@ -82,7 +82,7 @@ pub fn watch(signal: u32) {
 
 /// The address of the handler, if it serves `signal`. For signals whose kernel action belongs to another part of the
 /// runtime.
-pub(crate) fn handler_for(signal: u32) -> Option<usize> {
+pub fn handler_for(signal: u32) -> Option<usize> {
     is_watched(signal).then_some(on_signal as *const () as usize)
 }
 
