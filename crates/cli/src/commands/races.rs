@@ -154,7 +154,10 @@ fn analyse_ranks(job: &JobTrace, how: JobReplayOptions, settings: Settings<'_>) 
     }
     let Some((rank, analysed)) = open else { return last.context("look for races: the job has no ranks") };
     if !how.quiet {
-        message::say(format_args!("this is the report of rank {rank}; --rank N gives that of another"));
+        let is_open = analysed.0.verdict() != Verdict::Races && analysed.1.is_none();
+        let (lead, why) =
+            if is_open { ("no rank has shown a race; ", ", whose search is incomplete") } else { ("", "") };
+        message::say(format_args!("{lead}this is the report of rank {rank}{why}; --rank N gives that of another"));
     }
     Ok(analysed)
 }

@@ -67,15 +67,25 @@ pub(super) fn show(catch: Catch<'_>, kept: &[OsString], limit: Limit, options: &
     if options.json && folder.join(ORIGINAL).exists() {
         cause = find(limit);
     }
-    let mut parts = vec![format!("that took {}", output::counted(runs.get(), "more run"))];
-    for (name, what) in [(PASSING, "the passing run"), (ORIGINAL, "the run with the [positions] above")] {
-        let path = Some(folder.join(name)).filter(|path| path.exists());
-        parts.extend(path.map(|path| format!("{what}: {}", output::command([path.as_os_str()]))));
-    }
-    message::say(parts.join("; "));
+    name_other_traces(folder, runs.get());
     report.cause = cause.and_then(Result::ok).map(|cause| cause.json());
     report.runs = runs.get();
     Some(report)
+}
+
+fn name_other_traces(folder: &Path, runs: u64) {
+    let (passing, original) = (folder.join(PASSING), folder.join(ORIGINAL));
+    let mut line = format!("that took {}", output::counted(runs, "more run"));
+    if passing.exists() {
+        line = format!("{line}; the passing run: {}", output::command([passing.as_os_str()]));
+    }
+    message::say(line);
+    if original.exists() {
+        message::say(
+            "the trace now has the simplified run, whose threads may have other roles than in the first lines above",
+        );
+        message::say(format_args!("to go to the [positions] of those: {}", command(&["replay", "--gdb"], &original)));
+    }
 }
 
 fn show_cause(cause: Option<&Result<Cause>>, folder: &Path) {
