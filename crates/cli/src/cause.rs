@@ -147,8 +147,10 @@ fn explain(
     bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
     let progress = |progress| show(&bar, progress);
     let aborts_job = job.and_then(job::Start::abort).is_some();
+    let failed_call = job.and_then(job::Start::failed_call);
+    let failed_call = failed_call.as_ref().map(|(thread, function)| (thread.as_str(), *function));
     let Request { value, at, deadline, .. } = *request;
-    let question = Question { process, aborts_job, value, at, deadline, progress: &progress };
+    let question = Question { process, aborts_job, failed_call, value, at, deadline, progress: &progress };
     let mut explained = why::explain(replayer, &question);
     if let (Ok(explanation), Some(job)) = (&mut explained, job)
         && let Err(interrupted) = job.cross_ranks(explanation, &question, &bar)

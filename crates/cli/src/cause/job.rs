@@ -65,6 +65,21 @@ impl Start<'_> {
         calls.abort.map(|(code, _)| Outcome::Exited(code & 0xFF))
     }
 
+    /// The thread and the function of the MPI call in which the rank has failed. Of several calls none is known to be that.
+    pub(super) fn failed_call(&self) -> Option<(String, u32)> {
+        if self.ranks.trace.failed_in_call() != Some(self.rank) {
+            return None;
+        }
+        // A derived trace has no log of the calls.
+        let recording = Recording::open(&self.ranks.trace.rank_folder(self.rank).ok()?).ok()?;
+        let mut calls = recording.threads().filter_map(|thread| {
+            let head = thread.mpi.as_ref()?.head;
+            head.is_inside_call().then(|| (recording.name(thread.index), head.started.function))
+        });
+        let first = calls.next()?;
+        calls.next().is_none().then_some(first)
+    }
+
     /// Extends the chains of `explanation`. Only an interruption is an error; any other one becomes a note.
     pub(super) fn cross_ranks(
         &self,

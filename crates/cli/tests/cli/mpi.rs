@@ -4,6 +4,7 @@ mod across_ranks;
 mod applications;
 mod atomics;
 mod bad_input;
+mod causes;
 mod deadlocks;
 mod debugging;
 mod default_trace;

@@ -43,12 +43,8 @@ fn at_address(text: &str) -> Option<Located> {
     Some(Located { found, expression: Expression::untyped(address, size) })
 }
 
-/// The functions of glibc's allocator, if the process uses that.
+/// The functions of glibc's allocator, if the process has them.
 fn heap_functions(program: &Program<'_>) -> Option<HeapFunctions> {
-    let manifest = &program.replayer.recording().manifest;
-    if manifest.quirks().uses_own_heap || manifest.mpi.is_some() {
-        return None;
-    }
     let address = |name| Some(program.symbols.exports(name).into_iter().find(|export| export.is_of_system)?.address);
     HEAP_FUNCTIONS.iter().map(|(_, name)| address(name)).collect::<Option<Vec<u64>>>()?.try_into().ok()
 }

@@ -88,7 +88,7 @@ impl Cause {
         Some(self.follow_command(&read.site, Some(&selector)))
     }
 
-    fn follow_command(&self, site: &Site, selector: Option<&str>) -> String {
+    pub(crate) fn follow_command(&self, site: &Site, selector: Option<&str>) -> String {
         let mut words = vec!["why", "--at", &site.position];
         words.extend(selector.into_iter().flat_map(|it| ["--value", it]));
         words.extend(self.allow.processor.then_some("--allow-processor"));

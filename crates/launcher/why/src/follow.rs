@@ -387,6 +387,10 @@ impl<'p, 'a> Follower<'p, 'a> {
             self.hint.symptom = Symptom::Unknown;
             return Ok(chooser.map_or(Next::End(end), |it| Next::value(load, Slot::of(it))));
         }
+        if let Some(index) = self.index_before_block(load, slot)? {
+            self.links.push(read);
+            return Ok(self.through_index(load, index));
+        }
         let writer = self.past.memory_writer(load, slot)?;
         if let Writer::Instruction(store, part) = writer {
             return self.through_store(load, read, &store, part);
@@ -394,9 +398,7 @@ impl<'p, 'a> Follower<'p, 'a> {
         self.links.push(read);
         Ok(match writer {
             Writer::Heap(call) if let Some(index) = self.stray_index(load, slot, &call)? => {
-                self.change_type(false, false);
-                self.hint = Hint::of_index(load.get(index));
-                Next::value(load, Slot::of(index))
+                self.through_index(load, index)
             }
             Writer::Heap(call) => self.through_heap(&call, slot)?,
             // Go's allocator does not clear the memory that it gets from the kernel.

@@ -80,6 +80,7 @@ fn failure(failure: Failure, at: &super::Site) -> Option<answer::Failure> {
         Failure::FailedTest => (FailureKind::FailedTest, None),
         Failure::Signal => (FailureKind::Signal, None),
         Failure::Exit => (FailureKind::Exit, None),
+        Failure::InMpiCall { .. } => (FailureKind::InMpiCall, None),
         Failure::Unfinished => (FailureKind::Unfinished, None),
         Failure::Position => return None,
     };

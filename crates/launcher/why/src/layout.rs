@@ -22,19 +22,21 @@ pub(crate) struct Layout {
     pub(crate) code: Vec<RawModule>,
     pub(crate) unwinder: Unwinder,
     language: Option<Language>,
-    /// The addresses of [`HEAP_FUNCTIONS`], if the process uses glibc's heap.
+    /// The addresses of [`HEAP_FUNCTIONS`], if the process has glibc.
     pub(crate) heap_functions: Option<[u64; HEAP_FUNCTIONS.len()]>,
+    /// Its blocks have glibc's headers. Those of relive's own heap have none.
+    pub(crate) has_heap_headers: bool,
 }
 
 impl Layout {
     pub(crate) fn new(replayer: &Replayer, mappings: Vec<Mapping>) -> Self {
         let code = relive_analyses::logical::code_of(replayer, &mappings);
         let language = Language::of_modules(&code).map(|(language, _)| language);
-        let mut layout = Self { mappings, language, unwinder: Unwinder::new(code.clone()), code, heap_functions: None };
         let manifest = &replayer.recording().manifest;
-        if !manifest.quirks().uses_own_heap && manifest.mpi.is_none() {
-            layout.heap_functions = layout.find_heap_functions();
-        }
+        let has_heap_headers = !manifest.quirks().uses_own_heap && manifest.mpi.is_none();
+        let unwinder = Unwinder::new(code.clone());
+        let mut layout = Self { mappings, language, unwinder, code, heap_functions: None, has_heap_headers };
+        layout.heap_functions = layout.find_heap_functions();
         layout
     }
 

@@ -140,6 +140,8 @@ pub struct Question<'a> {
     pub process: &'a FailedProcess,
     /// Its exit is a call of `MPI_Abort`.
     pub aborts_job: bool,
+    /// The name of the thread and the id of the function, if it has failed inside an MPI call.
+    pub failed_call: Option<(&'a str, u32)>,
     /// The variable or address to follow, in place of the value that the failure suggests.
     pub value: Option<&'a str>,
     /// The moment to start from, in place of the failure.
@@ -301,6 +303,11 @@ fn start_at(
             start::of_signal(past, namer, step.ok_or(EngineError::Unrepeatable)?, &last, signal)?
         }
         Ending::UnhandledSignal(signal) => start::of_signal(past, namer, last, &last, signal)?,
+        Ending::InMpiCall { thread, function } => {
+            let step = if last.thread == thread { Some(last) } else { past.step_before(thread, last.at)? };
+            let step = step.ok_or(EngineError::Unrepeatable)?;
+            start::Start { failure: Failure::InMpiCall { function }, step, suspect: start::Suspect::Nothing }
+        }
         Ending::Other(Failure::Panic) if let Some(start) = go::of_fault(past, namer, &last)? => start,
         Ending::Other(Failure::Exit | Failure::Abort) if let Some(start) = start::in_handler(past, &last)? => start,
         // Their lines and their variables are not those of the machine code that exits.
@@ -351,6 +358,14 @@ fn replay_to_failure(
         Finish::Over(at, outcome @ Some(Outcome::Exited(_))) if outcome == recorded => {
             hit.map_or((at, if question.aborts_job { Failure::Abort } else { Failure::Exit }), |stop| (stop.at, marked))
         }
+        // The replay lacks the library, and so ends where that has failed.
+        Finish::Over(at, None)
+            if let Some((name, function)) = question.failed_call
+                && let Some(&thread) = threads.iter().find(|&&thread| replayer.recording().name(thread) == name) =>
+        {
+            inspector.go_to(at)?;
+            return Ok(Ending::InMpiCall { thread, function });
+        }
         Finish::Over(at, _) if !has_crashed && !matches!(recorded, Some(Outcome::Exited(_))) => {
             (at, Failure::Unfinished)
         }
@@ -366,6 +381,11 @@ enum Ending {
     Signal(u32),
     /// Before the last instruction. The signal was blocked, or the stack had no room for the runtime's handler.
     UnhandledSignal(u32),
+    /// At the end of the recording, with this thread in a call of this MPI function.
+    InMpiCall {
+        thread: u32,
+        function: u32,
+    },
     Other(Failure),
     /// Where the user has asked for.
     Position,

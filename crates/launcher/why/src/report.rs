@@ -74,6 +74,11 @@ pub enum Failure {
     Signal,
     /// The process exited.
     Exit,
+    /// It has ended inside an MPI call, of a fatal error or a crash of the library.
+    InMpiCall {
+        /// The function, as [`relive_mpi_table::find_by_id`] takes it.
+        function: u32,
+    },
     /// Its recording ends before it did.
     Unfinished,
     /// Nothing: the user has asked about this position.

@@ -292,6 +292,7 @@ pub(crate) fn chains(past: &mut Past<'_>, namer: &Namer<'_>, start: &Start) -> R
         }
         Suspect::Stored(slot) => position::stored(past, step, slot)?,
         Suspect::Freed(call) => vec![freed(past, &call)?],
+        Suspect::Headers(_) | Suspect::Heap if !past.layout.has_heap_headers => Vec::new(),
         Suspect::Headers(block) => return corruption::around(past, step, block),
         Suspect::Heap => return corruption::anywhere(past, step),
     };

@@ -101,6 +101,7 @@ impl Cause {
             _ if *failure == Failure::Position => "Position".to_owned(),
             Some(Outcome::Killed(signal)) => signals::name(signal),
             Some(Outcome::Exited(code)) => format!("Exit status {code}"),
+            None if matches!(failure, Failure::InMpiCall { .. }) => "Fatal MPI error".to_owned(),
             None => "End of the recording".to_owned(),
         };
         if let Some(exception) = &explanation.exception {
@@ -117,6 +118,9 @@ impl Cause {
         }
         if *failure == Failure::CorruptHeap && chains.is_empty() {
             lines.push("The cause is unknown: relive found no overwritten word in the main heap.".to_owned());
+        }
+        if let (Failure::InMpiCall { function }, []) = (*failure, &chains[..]) {
+            self.list_mpi_arguments(function, site, lines);
         }
         for chain in chains {
             if detail == Detail::Full {
@@ -135,6 +139,23 @@ impl Cause {
             lines.extend(notes.iter().map(|note| format!("Note: {note}")));
         }
         self.suggest_commands(explanation, detail, lines);
+    }
+
+    /// Only the library knows which argument was wrong, so each one that is passed in a register gets a command.
+    fn list_mpi_arguments(&self, function: u32, site: &Site, lines: &mut Vec<String>) {
+        const REGISTERS: [&str; 6] = ["%rdi", "%rsi", "%rdx", "%rcx", "%r8", "%r9"];
+        lines.push("The cause is unknown. What the MPI library printed in the recorded run may name it.".to_owned());
+        let Some(function) = relive_mpi_table::find_by_id(function).map(|entry| entry.function) else { return };
+        let mut arguments: Vec<_> = function.numbers().map(|(what, at)| (what, at, 4)).collect();
+        if matches!(self.process.outcome, Some(Outcome::Killed(_))) {
+            arguments.splice(..0, function.buffers().map(|(what, at)| (what, at, 8)));
+        }
+        for (what, at, bytes) in arguments {
+            if let Some(register) = REGISTERS.get(usize::from(at)) {
+                let command = self.follow_command(site, Some(&format!("{register}:{bytes}")));
+                lines.push(format!("  To follow the {what}: {command}"));
+            }
+        }
     }
 
     fn suggest_commands(&self, explanation: &Explanation, detail: Detail, lines: &mut Vec<String>) {
@@ -198,6 +219,10 @@ fn what_failed(failure: Failure) -> String {
         Failure::Signal => "got the signal".to_owned(),
         Failure::Position => "was".to_owned(),
         Failure::Exit => "exited".to_owned(),
+        Failure::InMpiCall { function } => match relive_mpi_table::find_by_id(function) {
+            Some(entry) => format!("failed inside {entry}"),
+            None => "failed inside an MPI call".to_owned(),
+        },
         Failure::Unfinished => "ran last".to_owned(),
     }
 }

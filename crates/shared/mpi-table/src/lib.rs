@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod abi;
+mod arguments;
 mod function;
 mod sent;
 mod table;

@@ -122,6 +122,30 @@ impl Follower<'_, '_> {
         Ok(is_live.then_some(access.index))
     }
 
+    /// The index register of `load`, if that is negative and has led out of the live block at its base. What has
+    /// written `slot` then does not matter. An unscaled index may be the distance between two arrays.
+    pub(super) fn index_before_block(&mut self, load: &Step, slot: Slot) -> Result<Option<Register>, EngineError> {
+        let access = load.accesses().into_iter().find(|access| access.slot.overlap(slot).is_some());
+        let Some(access) = access.filter(|it| it.base.is_gpr64() && it.index.is_gpr64()) else { return Ok(None) };
+        let base = load.get(access.base);
+        let is_negative = load.instruction.memory_index_scale() > 1 && load.get(access.index).cast_signed() < 0;
+        if !is_negative || self.past.layout.is_on_stack(load, base) || self.past.layout.unwinder.module(base).is_some()
+        {
+            return Ok(None);
+        }
+        // Fortran's base of an array with other bounds is no address of that array, and may lie inside any block.
+        let home = self.past.heap_call(base, load.at, 0)?;
+        let is_outside = home.is_some_and(|it| !it.frees() && it.block.start == base && slot.start < base);
+        Ok(is_outside.then_some(access.index))
+    }
+
+    /// Goes on with the `index` of `load`.
+    pub(super) fn through_index(&mut self, load: &Step, index: Register) -> Next {
+        self.change_type(false, false);
+        self.hint = Hint::of_index(load.get(index));
+        Next::value(load, Slot::of(index))
+    }
+
     pub(super) fn through_heap(&mut self, call: &HeapCall, slot: Slot) -> Result<Next, EngineError> {
         if call.frees() {
             self.links.extend(freed(self.past, call)?.links);

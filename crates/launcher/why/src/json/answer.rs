@@ -97,6 +97,8 @@ pub(super) enum FailureKind {
     Signal,
     /// The process exited.
     Exit,
+    /// The rank has ended inside an MPI call, of a fatal error or a crash of the library.
+    InMpiCall,
     /// Its recording ends before it did.
     Unfinished,
 }

@@ -335,7 +335,7 @@ fn ending(chain: &Chain) -> &'static str {
         }
         End::Constant => "That line has the value as a constant.",
         End::Computed if chain.links.last().is_some_and(|it| it.computation.is_some()) => {
-            "No operand stands out there, so the cause is unknown."
+            "No operand stands out, so relive can't tell whether that line is wrong or one of its operands."
         }
         End::Computed => "The value was computed there from several inputs, or by a library.",
         End::Outside => "The value came from the kernel, or from a function that relive intercepts.",

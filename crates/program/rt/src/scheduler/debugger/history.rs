@@ -65,18 +65,6 @@ fn checked_word(address: u64) -> u64 {
     u64::from_le_bytes(bytes)
 }
 
-/// Whether the watched address lies in `block`, which the program is about to free.
-fn is_watched(block: u64) -> bool {
-    const HEADER_BYTES: u64 = 8;
-    const FLAG_BITS: u64 = 7;
-    let address = link().heap.address.load(Relaxed);
-    if block == 0 || block > address {
-        return false;
-    }
-    let header = checked_word(block.wrapping_sub(HEADER_BYTES));
-    address - block < (header & !FLAG_BITS).saturating_sub(HEADER_BYTES)
-}
-
 fn hit(at: Moment, call: Option<Moment>, found: [u64; 3]) -> Stop {
     link().heap.found.iter().zip(found).for_each(|(word, value)| word.store(value, Relaxed));
     Stop { at, thread: RUNNER_INDEX.load(Relaxed), reason: Reason::Watch(HEAP_WATCH), access: call }
@@ -90,7 +78,8 @@ pub(super) fn enter_heap(at: Moment, context: &Context) -> Option<Stop> {
     }
     let (function, _) = HEAP_FUNCTIONS[heap.functions.iter().position(|it| it.load(Relaxed) == at.ip)?];
     let first_argument = register(context, Gpr::RDI);
-    let frees = matches!(function, HeapFunction::Free | HeapFunction::Realloc) && is_watched(first_argument);
+    let frees = matches!(function, HeapFunction::Free | HeapFunction::Realloc)
+        && heap_watch::contains(first_argument, heap.address.load(Relaxed));
     let bytes = match function {
         HeapFunction::Free if !frees => return None,
         HeapFunction::Free => 0,

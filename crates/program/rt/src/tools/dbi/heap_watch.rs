@@ -4,9 +4,10 @@
 //! compares the address with the block's bounds. Code before `malloc` saves the size, and code before each return from
 //! the runtime, which implements `malloc`, compares the address with the result.
 
+use crate::environment::memory::heap;
 use crate::state::control;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use relive_dbi::{CleanCall, Condition, Flow, Gpr, Inserter, Operand, Progress, Site, tool_word};
+use relive_dbi::{CleanCall, Condition, Flow, Gpr, Inserter, Operand, Progress, Site, read_own_memory, tool_word};
 use relive_sys::abi::tls;
 use relive_sys::linux::signal::is_own_code;
 
@@ -59,15 +60,17 @@ pub(super) fn instrument(site: &Site<'_>, insert: &mut Inserter<'_, '_>) {
         insert.code().store(tool_word(CALLER), work);
         insert.give_back(work);
     } else if stops_at(site.ip()) {
-        // glibc has the size of a block just before it.
-        check(insert, Gpr::RDI, Operand::at(Gpr::RDI, -8));
+        // glibc has the size of a block just before it. For relive's own heap the clean call looks it up.
+        let is_own = heap::owns(ADDRESS.load(Relaxed) as *const u8);
+        check(insert, Gpr::RDI, (!is_own).then_some(Operand::at(Gpr::RDI, -8)));
     } else if ADDRESS.load(Relaxed) != 0 && matches!(site.flow(), Flow::Return(_)) && is_own_code(site.ip() as usize) {
-        check(insert, Gpr::RAX, tool_word(SIZE));
+        check(insert, Gpr::RAX, Some(tool_word(SIZE)));
     }
 }
 
 /// Emits a clean call for the case that the watched address lies in the `size` bytes at `block`, which may be null.
-fn check(insert: &mut Inserter<'_, '_>, block: Gpr, size: Operand) {
+/// Without a size, every block gets the call.
+fn check(insert: &mut Inserter<'_, '_>, block: Gpr, size: Option<Operand>) {
     insert.read(block);
     let Some(work) = insert.scratch() else { return };
     insert.clobber_flags();
@@ -76,23 +79,43 @@ fn check(insert: &mut Inserter<'_, '_>, block: Gpr, size: Operand) {
     let code = insert.code();
     // This also clears the carry flag.
     code.test_with(block, block);
-    let is_null = code.jump_if(Condition::Equal);
-    code.constant(work, ADDRESS.load(Relaxed).wrapping_neg());
-    code.lea(work, Operand::indexed(Some(block), work, 1, 0));
-    code.negate(work);
-    code.compare(work, size);
-    code.bind(is_null);
-    insert.cold_path(Condition::Below, |path| {
+    if let Some(size) = size {
+        let is_null = code.jump_if(Condition::Equal);
+        code.constant(work, ADDRESS.load(Relaxed).wrapping_neg());
+        code.lea(work, Operand::indexed(Some(block), work, 1, 0));
+        code.negate(work);
+        code.compare(work, size);
+        code.bind(is_null);
+    }
+    insert.cold_path(if size.is_some() { Condition::Below } else { Condition::NotEqual }, |path| {
         path.write(|code| code.store_immediate(tool_word(SHAPE), 0));
         path.routine(0, work);
     });
     insert.give_back(work);
 }
 
+/// Whether `address` lies in `block`, which the program is about to free. That may be any pointer.
+pub(crate) fn contains(block: u64, address: u64) -> bool {
+    const HEADER_BYTES: u64 = 8;
+    const FLAG_BITS: u64 = 7;
+    let (pointer, mut word) = (block as *mut u8, [0; 8]);
+    if block == 0 || block > address {
+        return false;
+    }
+    if heap::owns(pointer) {
+        // SAFETY: the pointer is into the heap's mapped memory, and `usable` rejects one that is no block.
+        return read_own_memory(block, &mut word) > 0
+            && unsafe { heap::usable(pointer) }.is_ok_and(|bytes| address - block < bytes as u64);
+    }
+    read_own_memory(block.wrapping_sub(HEADER_BYTES), &mut word);
+    address - block < (u64::from_le_bytes(word) & !FLAG_BITS).saturating_sub(HEADER_BYTES)
+}
+
 /// Returns whether the thread has been stopped, and must go on with a single step.
 pub(super) fn clean_call(call: &mut CleanCall<'_>) -> bool {
     if stops_at(call.context().ip) {
-        return call.stop_before_instruction();
+        let block = call.context().general[usize::from(Gpr::RDI.number())];
+        return contains(block, ADDRESS.load(Relaxed)) && call.stop_before_instruction();
     }
     let [result, stack] = [Gpr::RAX, Gpr::RSP].map(|it| call.context().general[usize::from(it.number())]);
     // SAFETY: the thread is at a return in the runtime, so its stack has a return address.
