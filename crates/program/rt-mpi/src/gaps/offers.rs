@@ -18,7 +18,6 @@ use core::ops::Range;
 use relive_eventlog::regions::Peers;
 use relive_mpi_table::{Amount, Argument, Buffer, Class, Form, Function, Ranks};
 use relive_rt::gate::replay::{self, syscalls as replayed};
-use relive_rt::state::opaque;
 use relive_sys::linux::constants::PAGE;
 use relive_tape::varint;
 use relive_trace::control::rank::option;
@@ -161,12 +160,8 @@ impl Offer<'_> {
             put(&mut self.bytes, run.len() as u64);
         }
         let place = place.unwrap_or_else(|| place_of(&packed));
-        // A bad buffer faults here first. That must count as a crash of the library, which a replay does not repeat.
-        opaque::enter();
         // SAFETY: guaranteed by the caller.
-        let hash = unsafe { place.hash() };
-        opaque::leave();
-        self.bytes.extend(hash.to_le_bytes());
+        self.bytes.extend(unsafe { place.hash_as_library() }.to_le_bytes());
         put(&mut self.bytes, packed.len() as u64);
         if packed.is_empty() {
             place.write(&mut self.bytes);

@@ -6,6 +6,7 @@ use crate::buffers::Span;
 use crate::{datatype, per_thread};
 use alloc::vec::Vec;
 use core::slice;
+use relive_rt::state::opaque;
 use relive_tape::varint;
 
 /// A payload is hashed in chunks of this size, so it is part of the trace format.
@@ -73,30 +74,51 @@ impl Place {
         hash
     }
 
+    /// Like [`Self::hash`], for a buffer that the library has not read yet. A fault in it then counts as a crash of the
+    /// library, which a replay does not repeat.
+    ///
+    /// # Safety
+    /// The program must have passed the place to the library, to be read.
+    pub(super) unsafe fn hash_as_library(&self) -> u64 {
+        let (mut chunk, mut hash) = (per_thread().chunk.take(), 0);
+        opaque::enter();
+        // SAFETY: guaranteed by the caller.
+        unsafe { self.each_chunk_in(&mut chunk, |chunk| hash = super::hash::of(hash, chunk)) };
+        opaque::leave();
+        per_thread().chunk.set(chunk);
+        hash
+    }
+
     /// Calls `visit` with the payload's consecutive chunks.
     ///
     /// # Safety
     /// The place must be readable.
-    pub(super) unsafe fn each_chunk(&self, mut visit: impl FnMut(&[u8])) {
+    pub(super) unsafe fn each_chunk(&self, visit: impl FnMut(&[u8])) {
+        let mut chunk = per_thread().chunk.take();
+        // SAFETY: guaranteed by the caller.
+        unsafe { self.each_chunk_in(&mut chunk, visit) };
+        per_thread().chunk.set(chunk);
+    }
+
+    /// Gathers the chunks in `chunk` where they are not contiguous.
+    unsafe fn each_chunk_in(&self, chunk: &mut Vec<u8>, mut visit: impl FnMut(&[u8])) {
         // SAFETY: guaranteed by the caller.
         let block = |(address, bytes)| unsafe { slice::from_raw_parts(address as *const u8, bytes) };
         if let [Row { address, bytes, count: 1, .. }] = self.rows[..] {
             return block((address, bytes)).chunks(CHUNK_BYTES).for_each(visit);
         }
-        let mut chunk = per_thread().chunk.take();
         chunk.clear();
         for mut rest in self.blocks().map(block) {
             while let Some(fitting) = rest.split_off(..CHUNK_BYTES - chunk.len()) {
                 chunk.extend_from_slice(fitting);
-                visit(&chunk);
+                visit(chunk);
                 chunk.clear();
             }
             chunk.extend_from_slice(rest);
         }
         if !chunk.is_empty() {
-            visit(&chunk);
+            visit(chunk);
         }
-        per_thread().chunk.set(chunk);
     }
 
     /// Lets `read` supply the payload's consecutive chunks. Returns `false` as soon as that does.
