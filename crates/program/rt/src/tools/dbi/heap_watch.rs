@@ -4,7 +4,6 @@
 //! compares the address with the block's bounds. Code before `malloc` saves the size, and code before each return from
 //! the runtime, which implements `malloc`, compares the address with the result.
 
-use crate::environment::memory::heap;
 use crate::state::control;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use relive_dbi::{CleanCall, Condition, Flow, Gpr, Inserter, Operand, Progress, Site, read_own_memory, tool_word};
@@ -61,7 +60,7 @@ pub(super) fn instrument(site: &Site<'_>, insert: &mut Inserter<'_, '_>) {
         insert.give_back(work);
     } else if stops_at(site.ip()) {
         // glibc has the size of a block just before it. For relive's own heap the clean call looks it up.
-        let is_own = heap::owns(ADDRESS.load(Relaxed) as *const u8);
+        let is_own = relive_heap::owns(ADDRESS.load(Relaxed) as *const u8);
         check(insert, Gpr::RDI, (!is_own).then_some(Operand::at(Gpr::RDI, -8)));
     } else if ADDRESS.load(Relaxed) != 0 && matches!(site.flow(), Flow::Return(_)) && is_own_code(site.ip() as usize) {
         check(insert, Gpr::RAX, Some(tool_word(SIZE)));
@@ -102,10 +101,10 @@ pub(crate) fn contains(block: u64, address: u64) -> bool {
     if block == 0 || block > address {
         return false;
     }
-    if heap::owns(pointer) {
+    if relive_heap::owns(pointer) {
         // SAFETY: the pointer is into the heap's mapped memory, and `usable` rejects one that is no block.
         return read_own_memory(block, &mut word) > 0
-            && unsafe { heap::usable(pointer) }.is_ok_and(|bytes| address - block < bytes as u64);
+            && unsafe { relive_heap::usable(pointer) }.is_ok_and(|bytes| address - block < bytes as u64);
     }
     read_own_memory(block.wrapping_sub(HEADER_BYTES), &mut word);
     address - block < (u64::from_le_bytes(word) & !FLAG_BITS).saturating_sub(HEADER_BYTES)
