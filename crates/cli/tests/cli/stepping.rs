@@ -29,7 +29,13 @@ impl Trials<'_> {
         for _ in 0..3 {
             self.stepper.interrupt(self.kind, injections)?;
         }
-        Ok(self.stepper.steps(self.kind, injections)?.unwrap_or_default())
+        // Now and then a call takes a long path, as for a new chunk of the trace. No later call would reach its steps.
+        let mut paths = Vec::new();
+        for _ in 0..3 {
+            paths.push(self.stepper.steps(self.kind, injections)?.unwrap_or_default());
+        }
+        paths.sort_by_key(Vec::len);
+        Ok(paths.swap_remove(1))
     }
 
     /// Sends `earlier`, and then `signal` at each of a sample of `steps`.
