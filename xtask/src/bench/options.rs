@@ -27,7 +27,7 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
   --debugger    measure only gdb's commands, forwards and backwards
   --log         measure only relive log
   --long        measure only long runs and record --keep-last: 3 runs; --only takes servers, pause or growth
-  --serial      measure only the serial level; --only takes a name in bench/serial.md
+  --serial      measure only the serial level; --only takes a name in its report
   --hunt        measure only relive hunt and relive why, once; --only takes suites, why, guests, prelude
                 or a name in workloads/hunt/suites.toml
     --baseline PATH  measure this binary too, side by side
