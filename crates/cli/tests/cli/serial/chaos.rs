@@ -23,6 +23,11 @@ fn a_fork_waits_for_a_thread_that_looks_a_user_up() {
 }
 
 #[test(full)]
+fn a_thread_is_preempted_while_it_opens_a_stream() {
+    check("serial/opens_streams.c", &[], &["1", "2", "3", "4", "5", "6"]);
+}
+
+#[test(full)]
 fn a_thread_is_sent_signals_while_it_exits() {
     check("signal/flood.c", &["8", "2"], &["12", "13", "20", "21", "26", "29", "31", "33"]);
 }

@@ -81,16 +81,22 @@ fn holds_lock() -> bool {
     mode() == Mode::Record || thread::current_if_known().is_some_and(|thread| thread.serial.is_on())
 }
 
-/// Takes one event on the list and runs `effect` in it.
+/// Takes one event on the list, and runs `effect` before any other thread's event on it.
 fn event(pc: usize, effect: impl FnOnce()) {
-    if mode() == Mode::Replay {
-        replay::enter(Kind::LibcCall, pc);
-        effect();
-        replay::leave(Kind::LibcCall, &[internal(Internal::Streams)], false);
-    } else {
+    let leave = || replay::leave(Kind::LibcCall, &[internal(Internal::Streams)], false);
+    if mode() != Mode::Replay {
         imposed::announce();
         record::shared(&internal(Internal::Streams).clock, Kind::LibcCall);
+        return effect();
+    }
+    replay::enter(Kind::LibcCall, pc);
+    if holds_lock() {
+        // The recording may have preempted the thread in the effect, and a replay makes no switch inside an event.
+        leave();
         effect();
+    } else {
+        effect();
+        leave();
     }
 }
 
