@@ -14,7 +14,7 @@ use super::{
 use crate::state::cell::OnlyCells;
 use crate::state::invariant::{self, Invariant};
 use crate::state::thread::Thread;
-use crate::state::{control, level, slow_path};
+use crate::state::{control, level};
 use crate::upcalls::positioned;
 use core::cell::Cell;
 use core::ptr::null_mut;
@@ -26,6 +26,7 @@ use relive_strategy::{Decision, Planned, Slice};
 use relive_sys::linux::clock::Deadline;
 use relive_trace::schedule::{Entry, Wake};
 use relive_trace::stalls::Kind;
+pub(super) use requests::start_points;
 pub(crate) use requests::{request_point, request_point_after_wake, request_point_at_event, request_stop};
 
 /// How often a waiting thread checks that the holder of the shared domain is alive, or that a script still waits.
@@ -326,13 +327,9 @@ pub(super) fn first_run(thread: &Thread) {
     if policy::is_chaotic() {
         thread.serial.recording.credited.set(thread.serial.progress().ticks());
     }
-    if sampling::has_points(thread) {
-        slow_path::raise(slow_path::CHAOS);
-    }
     await_run(thread, None);
     resume(thread, Wake::Woken);
-    // A script counts from the last point, so one must come before any preemption.
-    request_point(thread);
+    start_points(thread);
 }
 
 /// Called in a new thread that is about to run its start routine. Its first run is logged as beginning here.

@@ -142,11 +142,15 @@ pub(super) fn image_starts(thread: &Thread) {
     open();
     log_process_key();
     super::stalls::open();
-    // At the syscall level the thread has begun its first run before the process had a key.
+    // At the syscall level the thread has begun its first run before the process had a key. In a plain run it had no
+    // points until now, and its first one must be the same as under a script, because each site is named relative to that.
     if thread.serial.is_on() {
         policy::begin();
         added(thread, None);
         run_begins(thread, false);
+        if file().is_some() {
+            super::recording::start_points(thread);
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! `relive hunt --why`.
 
 use super::{GUESTS, hunt, shell, succeeds, with_guest};
+use relive_testing::needs;
 use relive_testing::sandbox::Sandbox;
 use serde_json::Value;
 
@@ -52,6 +53,16 @@ fn a_schedule_with_two_preemptions_at_one_place_is_shrunk() {
     let report = shell(&sandbox, "$RELIVE hunt --why -n 9000 --seed 4001 -o found ./a.out").stderr;
     assert!(report.contains("--- is preempted ---"), "{report}");
     succeeds(&sandbox, "$RELIVE replay found/passing");
+}
+
+#[test(full)]
+fn the_schedule_of_a_plain_run_is_repeated_at_the_syscall_level() {
+    needs::STATIC_LIBC.require();
+    let sandbox = Sandbox::new();
+    succeeds(&sandbox, "gcc -static -O1 -g -pthread \"$GUESTS\"/serial/long_window.c");
+    let (_, result) = hunt(&sandbox, "--why -j1 --seed 1 ./a.out");
+    assert_eq!(result["failure"]["strategy"], "plain", "{result}");
+    assert_eq!(result["failure"]["why"]["verdict"], "depends-on-schedule", "{result}");
 }
 
 #[test(full)]

@@ -1,6 +1,7 @@
 //! Lets translated code of the runtime ask for a stop of its thread.
 
 use crate::scheduler::sampling;
+use crate::state::slow_path;
 use crate::state::thread::Thread;
 use relive_trace::stalls::Kind;
 
@@ -17,6 +18,15 @@ pub(crate) fn request_point(thread: &Thread) {
         thread.serial.recording.stalls.due.update(|kind| kind.or(Some(Kind::Point)));
         request_stop(thread);
     }
+}
+
+/// Called in a thread before its first instruction. Its events become points, if it has any.
+pub(in crate::scheduler) fn start_points(thread: &Thread) {
+    if sampling::has_points(thread) {
+        slow_path::raise(slow_path::CHAOS);
+    }
+    // A script counts from the last point, so one must come before any preemption.
+    request_point(thread);
 }
 
 /// Like [`request_point`], for an event. Those are so frequent that they are sampled.
