@@ -395,13 +395,15 @@ pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace
     let is_new = thread.serial.is_new_stop(ip);
     let is_point = policy::is_chaotic() && takes_point(thread, context, cause);
     let is_scripted = is_new && script::at_stop(thread, context);
+    let is_spinning =
+        is_new && (code::is_pause(ip) && state.at_pause() == Decision::Yield || polls(thread, context, cause));
+    // A script has no entry for the yield of a spinning thread, so a new search for stores must not displace that.
     if policy::is_chaotic()
+        && (!is_spinning || state.search.get().is_some())
         && let Some(pace) = delay_stores(thread, context, is_new, is_scripted)
     {
         return pace;
     }
-    let is_spinning =
-        is_new && (code::is_pause(ip) && state.at_pause() == Decision::Yield || polls(thread, context, cause));
     let mut decision = if cause == Cause::Due { decide_when_due(thread, context) } else { Decision::Continue };
     let mut is_by_point = cause == Cause::Point;
     if is_point && decision == Decision::Continue && state.steps_left.get() == 0 {
