@@ -36,15 +36,17 @@ const CAREFUL_REPEATS: u32 = 3;
 
 type Step = fn(&mut Trials<'_>, Limits) -> Result<Explanation, Stop>;
 
-/// The steps, each with its share of the time that is left. Those come first that the fewest trials refute.
-const STEPS: [(Step, f64); 7] = [
-    (inputs::of_failed_process, 1.0),
-    (second::explain, 0.5),
-    (changes::explain, 1.0),
-    (inputs::of_other_processes, 0.5),
-    (inputs::of_wall_clock, 0.5),
-    (schedule::explain, 1.0),
-    (new_stalls::explain, 1.0),
+/// The steps, each with its share of the time that is left, and the least clarity of an earlier result that makes it
+/// needless. Those come first that the fewest trials refute.
+const STEPS: [(Step, f64, Clarity); 8] = [
+    (inputs::of_failed_process, 1.0, Clarity::Clear),
+    (second::explain, 0.5, Clarity::Clear),
+    (changes::explain, 1.0, Clarity::Clear),
+    (inputs::of_other_processes, 0.5, Clarity::Clear),
+    (inputs::of_wall_clock, 0.5, Clarity::Clear),
+    (schedule::explain, 1.0, Clarity::Clear),
+    (new_stalls::explain, 1.0, Clarity::Sufficient),
+    (schedule::of_another_run, 0.5, Clarity::NoCause),
 ];
 
 /// What the steps know of the hunt.
@@ -161,9 +163,9 @@ pub fn explain(catch: Catch<'_>, deadline: Option<Instant>) -> Result<(Explanati
 
 fn search(trials: &mut Trials<'_>, mut limits: Limits) -> Result<Explanation, HuntError> {
     let mut best = Explanation::NONE;
-    for (index, (step, share)) in STEPS.into_iter().enumerate() {
+    for (step, share, enough) in STEPS {
         let clarity = best.clarity(trials);
-        if clarity == Clarity::Clear || clarity == Clarity::Sufficient && index == STEPS.len() - 1 {
+        if clarity >= enough {
             break;
         }
         trials.repeats = 1;

@@ -12,6 +12,7 @@ use crate::runs::script::Given;
 use relive_session::record::Steering;
 use relive_trace::recording::Recording;
 use relive_trace::script::{ThreadRun, source};
+use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -69,10 +70,7 @@ pub(super) fn explain(trials: &mut Trials<'_>, limits: Limits) -> Result<Explana
     }
     let found = trials.found;
     let Some(log) = &found.thread_runs else { return Ok(Explanation::TooLong) };
-    let given = edits::nearest_process(log, found.process)
-        .map(|key| Given::of(&found.inputs, key, (0..source::COUNT).collect()));
-    let base = Experiment { given, ..found.with_inputs(&[]) };
-    let mut shrinker = Shrinker { base, can_pass: limits.can_pass, ..Shrinker::default() };
+    let mut shrinker = Shrinker::new(trials, log, limits);
     // A script repeats only the stalls at points. Otherwise a strategy may find the same failure without any.
     let is_scripted = found.made.iter().all(|made| made.visit.location.ip != 0);
     let own = if is_scripted { shrinker.shrink(trials, log, &found.trace)? } else { Explanation::NONE };
@@ -80,15 +78,22 @@ pub(super) fn explain(trials: &mut Trials<'_>, limits: Limits) -> Result<Explana
     if has_preemptions || found.made.iter().all(|made| made.visit.location.ticket.is_none()) && is_scripted {
         return Ok(own);
     }
-    for seed in (1..=RANDOM_RUNS_IF_SEEN).filter(|_| log.iter().any(|it| it.thread_key != it.process_key)) {
-        let with_seed = |step| shrinker.base.steered(Steering::OtherSeed(found.chaos.seed.wrapping_add(step)));
-        trials.expect((seed + 1..=RANDOM_RUNS_IF_SEEN).map(with_seed));
-        let other = trials.run(&with_seed(seed))?;
-        if other.verdict == Verdict::Fails && !other.is_too_long {
-            return shrinker.shrink(trials, &other.thread_runs, &other.files.paths().trace());
-        }
+    if let Some(other) = shrinker.by_other_seeds(trials, log, 1..RANDOM_RUNS_IF_SEEN + 1)? {
+        return Ok(other);
     }
     if is_scripted { Ok(own) } else { shrinker.shrink(trials, log, &found.trace) }
+}
+
+/// Explains another run with the same failure, if the trials cannot follow the schedule of the hunt's. A script does not
+/// place signals, for example. A trial that follows it and passes shows that the schedule is not the cause.
+pub(super) fn of_another_run(trials: &mut Trials<'_>, limits: Limits) -> Result<Explanation, Stop> {
+    let Some(log) = &trials.found.thread_runs else { return Ok(Explanation::NONE) };
+    let mut shrinker = Shrinker::new(trials, log, limits);
+    if shrinker.repeat(trials, log)?.is_some() || !shrinker.has_left_script {
+        return Ok(Explanation::NONE);
+    }
+    let steps = RANDOM_RUNS_IF_SEEN + 1..2 * RANDOM_RUNS_IF_SEEN + 1;
+    Ok(shrinker.by_other_seeds(trials, log, steps)?.unwrap_or(Explanation::NONE))
 }
 
 /// Makes the trials for one scheduler. The others follow an empty script.
@@ -98,11 +103,43 @@ pub(super) struct Shrinker {
     domain: Domain,
     can_pass: bool,
     last_passing: Option<Rc<Trial>>,
+    /// A trial that was to repeat a whole schedule has had another one.
+    has_left_script: bool,
     /// The last trial that has not ended like the run whose schedule it followed, and that run, unless it was the hunt's.
     surprise: Option<(Rc<Trial>, Option<Rc<Trial>>)>,
 }
 
 impl Shrinker {
+    /// `log` is that of the hunt's run.
+    fn new(trials: &Trials<'_>, log: &[ThreadRun], limits: Limits) -> Self {
+        let found = trials.found;
+        let given = edits::nearest_process(log, found.process)
+            .map(|key| Given::of(&found.inputs, key, (0..source::COUNT).collect()));
+        Self { base: Experiment { given, ..found.with_inputs(&[]) }, can_pass: limits.can_pass, ..Self::default() }
+    }
+
+    /// Shrinks the first run that fails, of those whose seeds lie these `steps` after the failed run's.
+    fn by_other_seeds(
+        &mut self,
+        trials: &mut Trials<'_>,
+        log: &[ThreadRun],
+        steps: Range<u64>,
+    ) -> Result<Option<Explanation>, Stop> {
+        if log.iter().all(|it| it.thread_key == it.process_key) {
+            return Ok(None);
+        }
+        let seed = trials.found.chaos.seed;
+        for step in steps.clone() {
+            let with_seed = |step| self.base.steered(Steering::OtherSeed(seed.wrapping_add(step)));
+            trials.expect((step + 1..steps.end).map(with_seed));
+            let other = trials.run(&with_seed(step))?;
+            if other.verdict == Verdict::Fails && !other.is_too_long {
+                return self.shrink(trials, &other.thread_runs, &other.files.paths().trace()).map(Some);
+            }
+        }
+        Ok(None)
+    }
+
     /// Keeps only the thread runs of the scheduler under study.
     fn study(&mut self, mut trial: Trial) -> Rc<Trial> {
         trial.thread_runs = edits::by_domain(&trial.thread_runs).remove(&self.domain).unwrap_or_default();
@@ -189,6 +226,7 @@ impl Shrinker {
                 if trial.verdict == Verdict::Fails {
                     return Ok(Some(trial));
                 }
+                self.has_left_script |= edits::last_common(&thread_runs, &trial.thread_runs).is_some();
                 self.surprise = Some((trial, None));
             }
         }

@@ -254,6 +254,20 @@ fn a_schedule_keeps_only_the_preemptions_that_it_needs() {
 }
 
 #[test]
+fn a_run_that_no_script_repeats_is_explained_by_another_with_its_failure() {
+    let bug = Bug::Atomicity(4);
+    for seed in 0..20 {
+        let mut model = Model::new(&[bug], seed);
+        let mut found = model.hunt();
+        for preemption in found.thread_runs.iter_mut().flatten().filter_map(|it| it.preemption.as_mut()) {
+            preemption.ip = 0;
+        }
+        let explanation = model.explain(&found);
+        assert!(matches!(&explanation, Explanation::Pair(pair) if bug.is_explained_by(pair)), "{explanation:?}");
+    }
+}
+
+#[test]
 fn a_stall_ends_up_at_the_last_visit_that_does_harm_and_is_nearly_the_shortest() {
     for cause in causes(Bug::Late(7, 40 * MILLISECOND)) {
         let Cause::Changes(changes) = cause else { unreachable!() };
