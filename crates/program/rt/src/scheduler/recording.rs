@@ -439,13 +439,7 @@ pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace
     {
         stalls::at_point(thread, context, kind);
     }
-    if !thread.serial.recording.is_unrepeatable.get()
-        && let Some(signal) = positioned::take(thread)
-    {
-        log::append(thread, Entry::Signal(position(thread), ip, signal.number as u8));
-        positioned::send(thread, &signal);
-        thread.serial.recording.steps_left.set(0);
-    }
+    send_positioned_signal(thread, ip);
     // At a point, registers that the program no longer needs may have other values than in a replay.
     if cause == Cause::Due && has_arrived_signal() {
         direct::deliver(thread, context);
@@ -453,6 +447,17 @@ pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace
     set_budget(thread);
     let is_near_preemption = thread.serial.progress().ticks() >= state.script.step_from();
     if state.steps_left.get() > 0 || is_near_preemption { Pace::Step } else { Pace::Run }
+}
+
+/// Logs and sends a signal that waits for the thread's next position, unless a replay could not find this one.
+fn send_positioned_signal(thread: &Thread, ip: u64) {
+    if !thread.serial.recording.is_unrepeatable.get()
+        && let Some(signal) = positioned::take(thread)
+    {
+        log::append(thread, Entry::Signal(position(thread), ip, signal.number as u8));
+        positioned::send(thread, &signal);
+        thread.serial.recording.steps_left.set(0);
+    }
 }
 
 /// Like [`stop`], in a driven replay. Only the number of ticks ends a slice, so a debugger's own stops change nothing.
