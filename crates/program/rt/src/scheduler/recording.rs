@@ -8,8 +8,7 @@ mod requests;
 
 use super::queue::{self, Locked, Poll, Queue};
 use super::{
-    code, debugger, delaying, direct, driven, holds, leaving, log, marks, policy, position, sampling, script,
-    slow_clocks, stalls,
+    code, debugger, delaying, direct, driven, holds, leaving, log, marks, policy, position, script, slow_clocks, stalls,
 };
 use crate::state::cell::OnlyCells;
 use crate::state::invariant::{self, Invariant};

@@ -60,7 +60,7 @@ fn the_schedule_of_a_plain_run_is_repeated_at_the_syscall_level() {
     needs::STATIC_LIBC.require();
     let sandbox = Sandbox::new();
     succeeds(&sandbox, "gcc -static -O1 -g -pthread \"$GUESTS\"/serial/long_window.c");
-    let (_, result) = hunt(&sandbox, "--why -j1 --seed 1 ./a.out");
+    let (_, result) = hunt(&sandbox, "--why -j1 ./a.out");
     assert_eq!(result["failure"]["strategy"], "plain", "{result}");
     assert_eq!(result["failure"]["why"]["verdict"], "depends-on-schedule", "{result}");
 }
