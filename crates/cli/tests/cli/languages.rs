@@ -237,7 +237,8 @@ fn trials_get_the_random_bytes_and_the_clock_of_the_failed_run() {
         &["the failure needs ", "hits = hits + 1;", "the passing run: "],
     );
     let difference = "does not repeat with its schedule: read() in thread 0 had another result";
-    expect(&site, "touch seen; relive hunt --why -o U ./p seen", 66, &[difference]);
+    // The guest fails only once, so that must not be in a run that a hunt drops: beside another, or with skipped seconds.
+    expect(&site, "touch seen; relive hunt --why -j1 --max-stall 0 -o U ./p seen", 66, &[difference]);
 }
 
 #[test(full)]

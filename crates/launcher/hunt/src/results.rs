@@ -160,6 +160,8 @@ pub struct Summary {
     pub jobs: usize,
     /// A phrase for the run that has failed only beside another one with which it shared something. No more such runs follow.
     pub collision: Option<String>,
+    /// A phrase for the run that has failed while its wall clock skipped to the next second at each reading.
+    pub skipped_seconds: Option<String>,
     /// The runs that had passed before that one, although they shared something too.
     pub(crate) passed_sharing: u64,
     pub(crate) capacity: Capacity,

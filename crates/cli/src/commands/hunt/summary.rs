@@ -24,6 +24,12 @@ pub(super) fn report_no_failure(summary: &Summary, seconds: f64, options: &HuntA
             advise_more_runs(summary, seconds, options);
         }
     }
+    if let Some(run) = &summary.skipped_seconds {
+        message::say(format_args!(
+            "dropped {run}: relive had made its wall clock skip seconds, and no other run failed; --max-stall 0 leaves \
+             that run out"
+        ));
+    }
     mention_untried(summary, options);
     mention_races(summary, options);
 }

@@ -66,8 +66,7 @@ impl Hunt<'_> {
             (Ok(true), _) => Ok(Some(found)),
             (Ok(false) | Err(Stop::OutOfTime), None) => Ok(Some(Found { beside: Some(count), ..found })),
             (Ok(false), Some(shared)) => {
-                self.summary.collision =
-                    Some(format!("run {}, which {}", found.run, found.identity.describe(&self.summary.usual)));
+                self.summary.collision = Some(self.phrase_for(&found));
                 if self.summary.capacity.has_seen_sharing() {
                     self.summary.passed_sharing = self.summary.passed;
                 }

@@ -90,6 +90,11 @@ impl Hunt<'_> {
         catch.trials(deadline, &self.blocked).one_at_a_time()
     }
 
+    /// Names a run that is dropped, and its failure.
+    pub(super) fn phrase_for(&self, found: &Found) -> String {
+        format!("run {}, which {}", found.run, found.identity.describe(&self.summary.usual))
+    }
+
     fn trials<'a>(&'a self, found: &'a Found) -> Trials<'a> {
         self.trials_until(found, self.budget.deadline())
     }
@@ -199,6 +204,7 @@ impl Hunt<'_> {
 
     /// No machine skips seconds, so that failure is no finding. It shows the reading before which to try a stall.
     pub(super) fn follow_skipped_seconds(&mut self, found: &Found) -> Result<(), Stop> {
+        self.summary.skipped_seconds = Some(self.phrase_for(found));
         let skips = &found.experiment.changes;
         let last_needed = self.trials(found).within(0.5, u64::from(usize::BITS), |trials| {
             let prefix = |last| found.plain().with_changes(&skips[..=last]);

@@ -139,6 +139,14 @@ fn each_deadline_is_shifted_with_the_wall_clock() {
 }
 
 #[test(full)]
+fn a_run_that_fails_with_skipped_seconds_is_dropped_but_mentioned() {
+    let sandbox = with_guest("hunt/timing/steady_clock.c");
+    let report = succeeds(&sandbox, "$RELIVE hunt -n 40 -j1 --max-stall 10ms ./program").stderr;
+    assert!(report.contains("which exited with 1") && report.contains("wall clock skip seconds"), "{report}");
+    assert!(!succeeds(&sandbox, "$RELIVE hunt -n 40 -j1 --max-stall 0 ./program").stderr.contains("dropped"));
+}
+
+#[test(full)]
 fn a_read_is_short_only_if_a_late_packet_could_explain_it() {
     let sandbox = with_guest("hunt/timing/whole_reads.c");
     let status = |kind| hunt(&sandbox, &format!("-n 16 --vary reads --max-stall 0 ./program {kind}")).0;
