@@ -58,6 +58,11 @@ pub fn contains(top: usize, address: usize) -> bool {
     top != 0 && (top - 1) ^ address < BYTES
 }
 
+/// Whether `address` is in the calling thread's runtime stack.
+pub fn is_own(address: usize) -> bool {
+    contains(tls::get::<{ tls::TOP }>(), address)
+}
+
 /// The stack pointer at which the calling thread left the program's stack; `None` if it is not on the runtime stack.
 pub fn program_stack_pointer() -> Option<usize> {
     Some(tls::get::<{ tls::OUTER }>()).filter(|&outer| outer != 0)

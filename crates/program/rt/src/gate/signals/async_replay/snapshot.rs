@@ -11,6 +11,7 @@ use crate::stream::writer;
 use relive_patch::syscalls::program_call::is_program_syscall;
 use relive_sys::abi::tls::thread_pointer;
 use relive_sys::image::address_map::{OWN, SCRATCH, STACK_END, VDSO};
+use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::signal::Context;
 use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::{RT_SIGPROCMASK, RT_SIGRETURN};
@@ -51,7 +52,8 @@ struct Buffer {
 /// which an exiting thread blocks all signals for good.
 pub(crate) fn is_unreachable(context: &Context) -> bool {
     if !is_program_syscall(context.pc()) {
-        return false;
+        // The runtime has called this code, such as libc's release of a thread's arena, and its stack differs in a replay.
+        return runtime_stack::is_own(context.stack_pointer() as usize);
     }
     // SAFETY: the kernel made the context.
     let call = unsafe { context.system_call() };
