@@ -293,6 +293,7 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
         output::json(&json(settings, &summary, seconds, failure.as_ref()))?;
     }
     if failure.is_none() {
+        summary::report_skipped_seconds(&summary);
         summary.warnings.iter().for_each(|line| message::say(relive_timeline::printable(line.clone())));
     }
     if status == OWN_FAILURE || failure.is_none() && !options.quiet && !options.json {
@@ -327,6 +328,7 @@ fn json<'a>(settings: &HuntOptions<'a>, summary: &'a Summary, seconds: f64, fail
         jobs: summary.jobs,
         shared: summary.shared().map(|it| it.name.as_str()),
         collision: summary.collision.as_deref(),
+        skipped_seconds: summary.skipped_seconds.as_deref(),
         native: Native { runs: summary.native_runs, failed: summary.native_failures.len() },
         again: settings.again.map(|it| again::json(it.recipe, summary)),
     }

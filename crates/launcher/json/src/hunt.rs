@@ -44,6 +44,8 @@ pub struct Hunt<'a> {
     pub shared: Option<&'a str>,
     /// A phrase for the run that was dropped because it shared something with another one.
     pub collision: Option<&'a str>,
+    /// A phrase for the failed run that was dropped because relive had made its wall clock skip seconds.
+    pub skipped_seconds: Option<&'a str>,
     /// The runs without relive.
     pub native: Native,
     /// Null without `--again`.

@@ -24,12 +24,6 @@ pub(super) fn report_no_failure(summary: &Summary, seconds: f64, options: &HuntA
             advise_more_runs(summary, seconds, options);
         }
     }
-    if let Some(run) = &summary.skipped_seconds {
-        message::say(format_args!(
-            "dropped {run}: relive had made its wall clock skip seconds, and no other run failed; --max-stall 0 leaves \
-             that run out"
-        ));
-    }
     mention_untried(summary, options);
     mention_races(summary, options);
 }
@@ -138,6 +132,16 @@ pub(super) fn report_collision(summary: &Summary) {
             "dropped {run}: another run was using {}, and alone it passed; if sharing that does no harm, the failure is \
              real, so hunt with --jobs 1",
             shared.name
+        ));
+    }
+}
+
+/// That run may have met a rare failure of the program itself, so even `--quiet` does not hide this.
+pub(super) fn report_skipped_seconds(summary: &Summary) {
+    if let Some(run) = &summary.skipped_seconds {
+        message::say(format_args!(
+            "dropped {run}: relive had made its wall clock skip seconds, and no other run failed; --max-stall 0 leaves \
+             that run out"
         ));
     }
 }

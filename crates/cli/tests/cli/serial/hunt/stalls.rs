@@ -143,6 +143,10 @@ fn a_run_that_fails_with_skipped_seconds_is_dropped_but_mentioned() {
     let sandbox = with_guest("hunt/timing/steady_clock.c");
     let report = succeeds(&sandbox, "$RELIVE hunt -n 40 -j1 --max-stall 10ms ./program").stderr;
     assert!(report.contains("which exited with 1") && report.contains("wall clock skip seconds"), "{report}");
+    let quiet = succeeds(&sandbox, "$RELIVE hunt -q --json -n 40 -j1 --max-stall 10ms ./program");
+    assert!(quiet.stderr.contains("wall clock skip seconds"), "{}", quiet.stderr);
+    let result: serde_json::Value = serde_json::from_str(&quiet.stdout).unwrap();
+    assert!(result["skipped_seconds"].as_str().is_some_and(|run| run.contains("exited with 1")), "{result}");
     assert!(!succeeds(&sandbox, "$RELIVE hunt -n 40 -j1 --max-stall 0 ./program").stderr.contains("dropped"));
 }
 
