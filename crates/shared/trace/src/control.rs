@@ -378,6 +378,9 @@ pub struct Awaited {
     pub timed_waits_done: AtomicU64,
     /// In a rank that follows an order trace: the position of the last OpenMP operation that the thread has completed.
     pub openmp_position: AtomicU64,
+    /// How often the thread has polled in waits for a turn that it gives up after a number of polls. While this grows,
+    /// the replay is not stuck.
+    pub limited_polls: AtomicU64,
 }
 
 /// The progress of one replayed thread. Other threads wait on it, and the launcher's watchdog reads it.

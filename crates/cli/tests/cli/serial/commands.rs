@@ -82,3 +82,10 @@ fn the_scheduler_gives_every_replay_of_a_racy_parallel_recording_the_same_result
     assert!(first.stderr.contains("context switches; their checksum is"), "{}", first.stderr);
     assert_eq!((replay(), replay()), (replay(), first));
 }
+
+#[test(full)]
+fn threads_that_spin_until_the_last_one_exists_replay_one_at_a_time() {
+    let sandbox = with_guest("serial/start_together.c");
+    succeeds(&sandbox, "$RELIVE record -q --level sync -o trace ./program");
+    assert_eq!(succeeds(&sandbox, "$RELIVE replay --one-at-a-time trace").stdout, "all have ended\n");
+}

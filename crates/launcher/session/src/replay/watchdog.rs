@@ -110,6 +110,8 @@ pub struct Watchdog {
     working_max: Duration,
     /// The sum of the race detector's work counters in the slots at the last poll.
     detected: u64,
+    /// The sum of the slots' `limited_polls` at the last poll.
+    limited_polls: u64,
     /// The CPU time of the busiest thread since the last event, counted while the detector was working.
     working: Duration,
     /// By how much idle time has exceeded busy time while the detector was working.
@@ -170,6 +172,7 @@ impl Watchdog {
             outside_max,
             working_max: outside_max * DETECTOR_FACTOR,
             detected: 0,
+            limited_polls: 0,
             working: Duration::ZERO,
             resting: Duration::ZERO,
             sampler: Sampler::new(now),
@@ -228,7 +231,7 @@ impl Watchdog {
         let sample = self.sampler.sample(records, now);
         self.leave_out(sample.pause);
         let complete = self.complete(slots);
-        if sample.has_progressed || kernel.is_output_full() {
+        if self.has_wait_that_will_end(slots) || sample.has_progressed || kernel.is_output_full() {
             self.sampler.restart(now);
             self.rest_since = None;
             self.running.fill(None);
@@ -262,6 +265,12 @@ impl Watchdog {
         }
         self.rest_since = None;
         if any_runs { self.check_running(slots, kernel, now) } else { self.check_waiting(slots, kernel, now) }
+    }
+
+    /// Whether a thread has polled for a turn that it will give up. The threads that spin may be waiting for just that.
+    fn has_wait_that_will_end(&mut self, slots: &[TurnSlot]) -> bool {
+        let polls = slots.iter().map(|slot| slot.awaited.limited_polls.load(Relaxed)).fold(0, u64::wrapping_add);
+        std::mem::replace(&mut self.limited_polls, polls) != polls
     }
 
     /// Returns the thread that is stuck at the same event as in an earlier replay.

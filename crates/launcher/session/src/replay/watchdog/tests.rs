@@ -145,6 +145,18 @@ fn progress_postpones_the_verdict() {
 }
 
 #[test]
+fn a_thread_may_spin_until_another_one_gives_up_its_turn() {
+    let mut harness = Harness::new(&[(turn::RUNNING, 1, 5), (turn::RUNNING, 0, 5)], BRIEF);
+    let (verdict, _) = harness.watch(LONG / 2, |harness| {
+        harness.slot(0).awaited.limited_polls.fetch_add(1, Relaxed);
+        harness.burn(2, 10);
+    });
+    assert_eq!(verdict, Verdict::Going);
+    let (verdict, _) = harness.watch(LONG, |harness| harness.burn(2, 10));
+    assert_eq!(verdict, Verdict::Stuck(Stuck::Spins { thread: 1 }));
+}
+
+#[test]
 fn progress_during_a_poll_postpones_the_verdict() {
     /// Lets the thread complete an event whenever the watchdog asks about it.
     struct Overtaking<'a>(&'a TurnSlot);

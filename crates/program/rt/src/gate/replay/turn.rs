@@ -12,11 +12,10 @@ use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::scheduler;
 use crate::state::{control, log, thread};
 use core::cell::Cell;
-use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicU64, Ordering};
 use relive_sys::linux::{clock, procfs, syscall};
 use relive_sys::sync::fence::StoreLoadFence;
 use relive_sys::sync::progress::{Progress, SLEEP_MS};
-use relive_trace::control::timeout::Timeout;
 use relive_trace::control::{TurnSlot, flag, turn as state};
 use relive_trace::record::TIMED_WAITS;
 
@@ -233,32 +232,6 @@ pub fn wait_for_openmp(own: &TurnSlot, other: u32, position: u64) {
     }
 }
 
-/// Waits about 200 ms at most for the turn of thread `index` at `time`. Returns whether the turn came.
-pub(crate) fn comes_soon(index: u32, time: u64) -> bool {
-    const YIELDS: u32 = 1000;
-    /// The sleeps of 1 ms after the yields. Then the thread creation that waits here runs early, and the thread's later
-    /// creations do not wait. The expiry is counted.
-    const SLEEPS: u32 = 180;
-    let never = AtomicU32::new(0);
-    for round in 0..YIELDS + SLEEPS {
-        if has_come(index, time) {
-            return true;
-        }
-        if earlier(index, time).any(|(_, slot)| slot.state.load(Ordering::Acquire) == state::DIVERGED)
-            && are_accesses_wanted()
-        {
-            return false;
-        }
-        if round < YIELDS {
-            syscall::sched_yield();
-        } else {
-            syscall::futex_wait(&never, 0, Some(1));
-        }
-    }
-    control::expired(Timeout::Creation);
-    false
-}
-
 /// A counter that changes whenever a thread of the session completes an event or consumes a system call record.
 pub(crate) fn progress_of_all() -> u64 {
     let done = |slot: &TurnSlot| slot.events.load(Ordering::Acquire).wrapping_add(slot.calls.load(Ordering::Relaxed));
@@ -266,7 +239,7 @@ pub(crate) fn progress_of_all() -> u64 {
 }
 
 /// The other threads created so far that have an event with a timestamp less than `time` left.
-fn earlier(index: u32, time: u64) -> impl Iterator<Item = (u32, &'static TurnSlot)> {
+pub(super) fn earlier(index: u32, time: u64) -> impl Iterator<Item = (u32, &'static TurnSlot)> {
     let control = control::control_block();
     let turns = control::turns();
     let born = control.created_below.load(Ordering::Acquire) as usize;

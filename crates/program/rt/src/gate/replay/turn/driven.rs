@@ -43,6 +43,7 @@ pub(in crate::gate::replay) fn is_held_up(own: &TurnSlot, index: u32, time: u64)
         if is_held_up || !scheduler::yield_to(other) {
             break;
         }
+        own.awaited.limited_polls.fetch_add(1, Ordering::Relaxed);
     }
     own.state.store(state::RUNNING, Ordering::Release);
     is_held_up
