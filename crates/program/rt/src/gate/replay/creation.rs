@@ -40,12 +40,12 @@ fn turn_comes_soon(own: &TurnSlot, index: u32, time: u64) -> bool {
     const YIELDS: u32 = 1000;
     /// The sleeps of 1 ms after the yields. Then the thread creation that waits here runs early, and the thread's later
     /// creations do not wait. The expiry is counted.
-    const SLEEPS: u32 = 180;
+    const TIMEOUT_MS: u32 = 180;
     // Under the scheduler a yield costs as much as a sleep: both give each other thread a whole slice.
     let yields = if scheduler::is_driven() { 0 } else { YIELDS };
     let has_diverged = |(_, slot): (u32, &TurnSlot)| slot.state.load(Ordering::Acquire) == state::DIVERGED;
     let never = AtomicU32::new(0);
-    for round in 0..yields + SLEEPS {
+    for round in 0..yields + TIMEOUT_MS {
         if turn::has_come(index, time) {
             return true;
         }
