@@ -102,7 +102,8 @@ impl Symbolizer {
     }
 
     fn describe(&mut self, address: u64) -> Option<String> {
-        let mapping = self.find(address)?.clone();
+        // An offset into memory without a name, such as translated code, would tell the user nothing.
+        let mapping = self.find(address).filter(|mapping| !mapping.path.as_os_str().is_empty())?.clone();
         let frame = self.frame(&mapping, address);
         let path = self.recorded.path(&mapping.path).unwrap_or_else(|| mapping.path.clone());
         let name = path.file_name().unwrap_or(path.as_os_str()).display();
@@ -163,5 +164,13 @@ mod tests {
         assert!(place.contains("symbolize.rs:") && place.contains("somewhere"), "{place}");
         assert_eq!(places.call_site(0), None);
         assert_eq!(places.call_site(1), None);
+    }
+
+    #[test]
+    fn a_thread_in_anonymous_memory_has_no_location() {
+        // malloc takes a block of this size from a mapping of its own.
+        let block = vec![0u8; 64 << 20];
+        let address = block.as_ptr() as u64;
+        assert_eq!(Symbolizer::of(std::process::id()).thread_location(address, address), None);
     }
 }
