@@ -41,16 +41,18 @@ fn notices_time_after(visits: &[Visit], stall: &Visit) -> bool {
     })
 }
 
-/// When the thread is seen to go on after `stall`. The kernel may run it long after the planned end.
-fn resumed_ns(visits: &[Visit], stall: &Visit) -> u64 {
+/// When the thread is seen to go on after `stall`, if ever. The kernel may run it long after the planned end.
+fn resumed_ns(visits: &[Visit], stall: &Visit) -> Option<u64> {
     let is_next = |visit: &&Visit| visit.location.thread == stall.location.thread && visit.start_ns > stall.start_ns;
-    let next = visits.iter().find(is_next).filter(|next| next.kind != Kind::Woken);
-    next.map_or(stall.end_ns, |next| next.start_ns)
+    let next = visits.iter().find(is_next)?;
+    Some(if next.kind == Kind::Woken { stall.end_ns } else { next.start_ns })
 }
 
-/// How long `stall` has held up its thread. If the thread went on late, that counts too, up to the stall's length.
+/// How long `stall` has held up its thread. If the thread went on late, or not before the failure, that counts too, up to
+/// the stall's length.
 fn held_up(visits: &[Visit], stall: &Visit) -> RangeInclusive<u64> {
-    stall.start_ns..=resumed_ns(visits, stall).clamp(stall.end_ns, stall.end_ns + stall.length_ns())
+    let latest_ns = stall.end_ns + stall.length_ns();
+    stall.start_ns..=resumed_ns(visits, stall).unwrap_or(latest_ns).clamp(stall.end_ns, latest_ns)
 }
 
 /// A wait of another thread that has expired during `stall`, if it accounts for most of the `needed_ns`.
@@ -77,7 +79,7 @@ pub(super) fn expired_wait(visits: &[Visit], stall: &Visit, needed_ns: u64) -> O
 /// A call of another process on the same object, which comes before the stalled call, and after it in the `usual` run.
 pub(super) fn overtaking_call(visits: &[Visit], usual: &[Visit], stall: &Visit) -> Option<Visit> {
     let usually_later = &usual[index_of(usual, stall)?..];
-    let resumed_ns = resumed_ns(visits, stall);
+    let resumed_ns = resumed_ns(visits, stall).unwrap_or(stall.end_ns);
     let overtakes = |call: &&Visit| {
         matches!(
             (call.kind, stall.kind),
@@ -125,7 +127,7 @@ mod tests {
         let with_next = |thread, at_ns| held_up(&[stall, of_thread(thread, Kind::Point, at_ns, at_ns)], &stall);
         assert_eq!(with_next(1, 215), 10..=215);
         assert_eq!(with_next(1, 5000), 10..=390, "the stall must account for half of the time");
-        assert_eq!(with_next(0, 215), 10..=200);
+        assert_eq!(with_next(0, 215), 10..=390, "the run has failed before the thread went on");
     }
 
     #[test]
