@@ -38,7 +38,7 @@ type Step = fn(&mut Trials<'_>, Limits) -> Result<Explanation, Stop>;
 
 /// The steps, each with its share of the time that is left, and the least clarity of an earlier result that makes it
 /// needless. Those come first that the fewest trials refute.
-const STEPS: [(Step, f64, Clarity); 8] = [
+const STEPS: [(Step, f64, Clarity); 9] = [
     (inputs::of_failed_process, 1.0, Clarity::Clear),
     (second::explain, 0.5, Clarity::Clear),
     (changes::explain, 1.0, Clarity::Clear),
@@ -46,6 +46,7 @@ const STEPS: [(Step, f64, Clarity); 8] = [
     (inputs::of_wall_clock, 0.5, Clarity::Clear),
     (schedule::explain, 1.0, Clarity::Clear),
     (new_stalls::explain, 1.0, Clarity::Sufficient),
+    (schedule::of_simpler_run, 0.5, Clarity::Clear),
     (schedule::of_another_run, 0.5, Clarity::NoCause),
 ];
 
@@ -57,6 +58,14 @@ struct Limits {
     can_pass: bool,
     /// Whether the times of the failed run make it fail under every schedule.
     times_decide: bool,
+    /// Whether a shrunk schedule has kept more than [`CLEAR_PREEMPTIONS`].
+    has_many_preemptions: bool,
+}
+
+impl Limits {
+    fn new(max_stall: Duration, can_pass: bool) -> Self {
+        Self { max_stall, can_pass, times_decide: false, has_many_preemptions: false }
+    }
 }
 
 /// What decides a failure.
@@ -75,6 +84,10 @@ pub enum Cause {
 impl Cause {
     fn is_durations(&self) -> bool {
         matches!(self, Self::Input(input) if input.source == Source::Durations)
+    }
+
+    fn has_many_preemptions(&self) -> bool {
+        matches!(self, Self::Schedule(it) if !it.needs_buffering && it.preemptions > CLEAR_PREEMPTIONS)
     }
 }
 
@@ -129,7 +142,7 @@ impl Explanation {
         };
         let was_stalled = !trials.found.made.is_empty();
         match &pair.cause {
-            Cause::Schedule(it) if !it.needs_buffering && it.preemptions > CLEAR_PREEMPTIONS => Clarity::Vague,
+            cause if cause.has_many_preemptions() => Clarity::Vague,
             Cause::Schedule(it) if it.preemptions == 0 && was_stalled => Clarity::Vague,
             cause if cause.is_durations() => Clarity::Vague,
             Cause::Changes(it) if it.may_be_preemption && trials.found.elapsed < SLOW_RUN => Clarity::Sufficient,
@@ -157,7 +170,7 @@ enum Clarity {
 pub fn explain(catch: Catch<'_>, deadline: Option<Instant>) -> Result<(Explanation, Option<String>), HuntError> {
     let blocked = BlockedSignals::new()?;
     let mut trials = catch.trials(deadline, &blocked);
-    let limits = Limits { max_stall: catch.options.max_stall, can_pass: catch.summary.passed > 0, times_decide: false };
+    let limits = Limits::new(catch.options.max_stall, catch.summary.passed > 0);
     Ok((search(&mut trials, limits)?, trials.other_failure))
 }
 
@@ -177,7 +190,10 @@ fn search(trials: &mut Trials<'_>, mut limits: Limits) -> Result<Explanation, Hu
             Err(Stop::Error(_)) if clarity > Clarity::NoCause => break,
             Err(Stop::Error(error)) => return Err(error),
         };
-        limits.times_decide |= matches!(&next, Explanation::Pair(it) if it.cause.is_durations());
+        if let Explanation::Pair(pair) = &next {
+            limits.times_decide |= pair.cause.is_durations();
+            limits.has_many_preemptions |= pair.cause.has_many_preemptions();
+        }
         if next.clarity(trials) > clarity {
             best = next;
         }

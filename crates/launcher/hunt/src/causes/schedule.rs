@@ -4,7 +4,8 @@
 //! made from the thread runs that a trial really had.
 
 use super::edits::{self, Domain, continued, postponed, preemptions};
-use super::{CAREFUL_REPEATS, CLEAR_PREEMPTIONS, Cause, Explanation, Limits, Pair, differences, inputs, windows};
+use super::{CAREFUL_REPEATS, CLEAR_PREEMPTIONS, Cause, Clarity, Explanation, Limits, Pair, SLOW_RUN};
+use super::{differences, inputs, windows};
 use crate::experiments::minimise::{least, minimise};
 use crate::experiments::sequential::{Evidence, sides};
 use crate::experiments::{Experiment, RUNS_MAX, Stop, Trial, Trials, Verdict};
@@ -26,6 +27,8 @@ const ATTEMPTS: usize = 3;
 /// So many random schedules are tried for another verdict, and more if a run of the hunt has had it.
 const RANDOM_RUNS: u64 = 24;
 const RANDOM_RUNS_IF_SEEN: u64 = 96;
+/// The most further runs that are shrunk in the hope of fewer preemptions.
+const RESTARTS: u64 = 4;
 const PLACES_MAX: usize = 12;
 /// A thread is held back at up to [`PLACES_MAX`] places, each time for as long as a run takes, plus this.
 const DELAY_MIN: Duration = Duration::from_millis(20);
@@ -82,6 +85,24 @@ pub(super) fn explain(trials: &mut Trials<'_>, limits: Limits) -> Result<Explana
         return Ok(other);
     }
     if is_scripted { Ok(own) } else { shrinker.shrink(trials, log, &found.trace) }
+}
+
+/// Shrinks other runs with the same failure, if the first one has kept many preemptions. Each of those may be needed only
+/// because it shapes the data on which a later one does harm, and another run may reach the bug with a single one.
+pub(super) fn of_simpler_run(trials: &mut Trials<'_>, limits: Limits) -> Result<Explanation, Stop> {
+    let is_worthwhile = limits.has_many_preemptions && trials.found.elapsed < SLOW_RUN;
+    let Some(log) = trials.found.thread_runs.as_ref().filter(|_| is_worthwhile) else { return Ok(Explanation::NONE) };
+    for restart in 0..RESTARTS {
+        let first = RANDOM_RUNS_IF_SEEN + 1 + restart * RANDOM_RUNS;
+        trials.repeats = 1;
+        match Shrinker::new(trials, log, limits).by_other_seeds(trials, log, first..first + RANDOM_RUNS)? {
+            Some(other) if other.clarity(trials) == Clarity::Clear => return Ok(other),
+            Some(_) => {}
+            // The failure is too rare for this.
+            None => break,
+        }
+    }
+    Ok(Explanation::NONE)
 }
 
 /// Explains another run with the same failure, if the trials cannot follow the schedule of the hunt's. A script does not

@@ -30,6 +30,8 @@ enum Bug {
     Atomicity(usize),
     /// Two threads must each stop halfway.
     TwoStops,
+    /// As `Atomicity(4)`. A rare order with five preemptions gives the same failure.
+    AtomicityOrTurns,
     /// The plain schedule fails.
     Order,
     /// The stalls up to this visit add up to so many nanoseconds.
@@ -103,6 +105,11 @@ impl Bug {
         match self {
             Self::Atomicity(step) => (times[0][step]..times[0][step + 2]).contains(&times[1][5]),
             Self::TwoStops => [times[0][2], times[1][4], times[0][7], times[1][10]].is_sorted(),
+            Self::AtomicityOrTurns => {
+                let turns = [times[0][9], times[1][0], times[2][0], times[0][10], times[1][1], times[2][1]];
+                Self::Atomicity(4).has_cause(times, visits, readings)
+                    || turns.is_sorted() && times[2][1] < times[0][11].min(times[1][2])
+            }
             Self::Order => times[0][6] < times[1][6],
             Self::Late(last, limit_ns) => {
                 visits[..=last as usize].iter().map(Visit::length_ns).sum::<u64>() >= limit_ns
@@ -206,7 +213,7 @@ impl Model {
     }
 
     fn explain(self, found: &Found) -> Explanation {
-        let limits = Limits { max_stall: Duration::from_millis(500), can_pass: true, times_decide: false };
+        let limits = Limits::new(Duration::from_millis(500), true);
         search(&mut Trials::new(self, found, Usual::default(), None), limits).unwrap()
     }
 }
@@ -250,6 +257,24 @@ fn a_schedule_keeps_only_the_preemptions_that_it_needs() {
         for cause in causes(bug) {
             assert!(matches!(&cause, Cause::Schedule(it) if it.preemptions == needed && it.is_minimal), "{cause:?}");
         }
+    }
+}
+
+#[test]
+fn a_run_that_needs_many_preemptions_gives_way_to_a_simpler_one() {
+    let bug = Bug::AtomicityOrTurns;
+    let stop = |(thread_key, ip)| {
+        let preemption = Some(Preemption { ip, ..Preemption::default() });
+        ThreadRun { thread_key, preemption, ..ThreadRun::default() }
+    };
+    let (times, turns) = execute(&[(0, 10), (1, 1), (2, 1), (0, 11), (1, 2), (2, 2)].map(stop));
+    assert!(bug.has_cause(&times, &[], &[]) && !Bug::Atomicity(4).has_cause(&times, &[], &[]));
+    for seed in 0..20 {
+        let mut model = Model::new(&[bug], seed);
+        let found = Found { thread_runs: Some(turns.clone()), made: Vec::new(), ..model.hunt() };
+        let explanation = model.explain(&Found { experiment: Experiment::default(), ..found });
+        let Explanation::Pair(pair) = &explanation else { panic!("{explanation:?}") };
+        assert!(pair.is_confirmed && matches!(&pair.cause, Cause::Schedule(it) if it.preemptions == 1), "{pair:?}");
     }
 }
 
