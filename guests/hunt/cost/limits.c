@@ -75,10 +75,22 @@ static void *wait_in_each_way(void *unused) {
     return unused;
 }
 
+static long real_uptime(void) {
+    double seconds;
+    FILE *file = fopen("/proc/uptime", "r");
+    assert(fscanf(file, "%lf", &seconds) == 1 && !fclose(file));
+    return seconds * 1000 * MS;
+}
+
+static int exceeds_its_limit(void) {
+    long start = now(CLOCK_MONOTONIC), real_start = real_uptime();
+    use_half_a_second();
+    // The limit is a share of the real time, so that the same slower clocks suffice under any load.
+    return now(CLOCK_MONOTONIC) - start > (real_uptime() - real_start) / 2;
+}
+
 static int is_late(void) {
-    long start = now(CLOCK_MONOTONIC);
-    if (is_recorded()) use_half_a_second();
-    if (now(CLOCK_MONOTONIC) - start > 400 * MS) return 1;
+    if (is_recorded() && exceeds_its_limit()) return 1;
     sigset_t alarms;
     sigemptyset(&alarms);
     sigaddset(&alarms, SIGALRM);

@@ -164,14 +164,22 @@ static int is_recorded(void) {
     return 0;
 }
 
+static long real_uptime(void) {
+    double seconds;
+    FILE *file = fopen("/proc/uptime", "r");
+    assert(fscanf(file, "%lf", &seconds) == 1 && !fclose(file));
+    return seconds * 1000 * MS;
+}
+
 // Stands for a cost of relive that is the same on each machine. getrusage has the real CPU time.
 static int is_late(void) {
-    long start = now(CLOCK_MONOTONIC);
+    long start = now(CLOCK_MONOTONIC), real_start = real_uptime();
     for (struct rusage usage = {0}; usage.ru_utime.tv_sec == 0 && usage.ru_utime.tv_usec < 500000;) {
         for (volatile int i = 0; i < 100000; i++) {}
         getrusage(RUSAGE_SELF, &usage);
     }
-    return now(CLOCK_MONOTONIC) - start > 400 * MS;
+    // The limit is a share of the real time, so that the same slower clocks suffice under any load.
+    return now(CLOCK_MONOTONIC) - start > (real_uptime() - real_start) / 2;
 }
 
 int main(int count, char **words) {
