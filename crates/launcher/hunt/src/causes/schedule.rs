@@ -90,8 +90,10 @@ pub(super) fn explain(trials: &mut Trials<'_>, limits: Limits) -> Result<Explana
 /// Shrinks other runs with the same failure, if the first one has kept many preemptions. Each of those may be needed only
 /// because it shapes the data on which a later one does harm, and another run may reach the bug with a single one.
 pub(super) fn of_simpler_run(trials: &mut Trials<'_>, limits: Limits) -> Result<Explanation, Stop> {
-    let is_worthwhile = limits.has_many_preemptions && trials.found.elapsed < SLOW_RUN;
-    let Some(log) = trials.found.thread_runs.as_ref().filter(|_| is_worthwhile) else { return Ok(Explanation::NONE) };
+    if !limits.has_many_preemptions || trials.found.elapsed >= SLOW_RUN {
+        return Ok(Explanation::NONE);
+    }
+    let Some(log) = &trials.found.thread_runs else { return Ok(Explanation::NONE) };
     for restart in 0..RESTARTS {
         let first = RANDOM_RUNS_IF_SEEN + 1 + restart * RANDOM_RUNS;
         trials.repeats = 1;
