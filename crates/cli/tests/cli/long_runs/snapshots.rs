@@ -24,10 +24,12 @@ fn each_command_says_when_its_answer_precedes_the_first_snapshot() {
 fn gdb_begins_at_the_last_snapshot_and_goes_back_beyond_it() {
     let site = built("steps");
     let mut recorder = start(&site, "./steps late");
-    // A program that ends just after a cut leaves only one snapshot, unless the ring is held.
+    // A program that ends just after a cut leaves only one snapshot, unless the ring is held. The thread that removes old
+    // snapshots outlives the program for a moment.
+    let remover = procfs::threads(recorder.pid()).unwrap().find(|&tid| procfs::name(tid) == "relive-marks").unwrap();
     let held = Ring::of(&site.path("t")).hold().unwrap();
     site.run("relive save t && touch stop").expect_code(0);
-    assert!(recorder.wait_until(LIMIT, |recorder| procfs::descendants(recorder.pid(), &[]).is_empty()));
+    assert!(recorder.wait_until(LIMIT, |recorder| procfs::thread_state(recorder.pid(), remover).is_none()));
     drop(held);
     let recorded = recorder.wait(LIMIT);
     let manifest = site.json("cat t/manifest.json");
