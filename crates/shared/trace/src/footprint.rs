@@ -40,6 +40,8 @@ impl Use {
 pub struct FootprintLog {
     /// The bytes that were to be logged. If they exceed [`TEXT_BYTES`], the log is incomplete.
     pub length: AtomicU64,
+    /// The calls that have begun and are not logged yet. Another run may have seen their effects already.
+    pub pending_calls: AtomicU64,
     /// Each entry is a [`Use`], a name and a zero. A name is an absolute path, or words such as `port 80`.
     pub text: [AtomicU8; TEXT_BYTES],
     /// The hashes of the entries, so that a loop does not fill the log.

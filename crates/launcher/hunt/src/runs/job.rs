@@ -6,7 +6,7 @@ use super::files::RunFiles;
 use super::footprint::Footprint;
 use super::launchers::{GRACE, Launcher, Launchers, Reply, Request, Seat};
 use super::leftovers::{kill_descendants, kill_group};
-use super::script::{Script, footprint_in, stall_file, visits_in};
+use super::script::{Script, await_pending_calls, footprint_in, stall_file, visits_in};
 use super::shared_file::SharedFile;
 use crate::experiments::Experiment;
 use crate::experiments::changes::{self, Made, SECOND, phase_before, phase_of};
@@ -286,6 +286,11 @@ impl Job {
     pub(crate) fn footprint(&self, options: &HuntOptions<'_>) -> io::Result<Footprint> {
         let has_log = |_: &&SharedFile| self.manifest.is_some() || self.stage == Stage::Record && self.worker.is_some();
         self.stalls.as_ref().filter(has_log).map_or(Ok(Footprint::default()), |file| footprint_in(file, options))
+    }
+
+    /// Waits until the footprint has each call that another run may have noticed, or until the `deadline`.
+    pub(crate) fn await_footprint(&self, deadline: Instant) -> io::Result<()> {
+        self.stalls.as_ref().map_or(Ok(()), |file| await_pending_calls(file, deadline))
     }
 
     pub(crate) fn identity(&self, failure: Option<Failure>) -> io::Result<Identity> {

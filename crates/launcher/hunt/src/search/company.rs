@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 const RUNS_ALONE: u32 = 3;
 /// Other runs are killed after at most this time to remove their files, or after `--timeout` if they share something.
 const ENDING_TIME_MAX: Duration = Duration::from_secs(2);
+/// A run may lose its core between a call and the entry in its footprint. A call that takes longer than this is left out.
+const LOGGING_TIME_MAX: Duration = Duration::from_secs(1);
 
 impl Hunt<'_> {
     /// Keeps the footprint of a run that has just ended for as long as one of `others` may have met it.
@@ -28,7 +30,9 @@ impl Hunt<'_> {
         let own = failed.footprint(options)?;
         others.extract_if(.., |job| job.is_in_analysis()).for_each(|job| job.files.remove());
         let mut footprints: Vec<_> = self.ended.drain(..).filter(|it| it.0 >= failed.started).map(|it| it.1).collect();
+        let deadline = Instant::now() + LOGGING_TIME_MAX;
         for job in &others {
+            job.await_footprint(deadline)?;
             footprints.push(job.footprint(options)?);
         }
         let shared = footprints.iter().find_map(|other| own.shared_with(other));

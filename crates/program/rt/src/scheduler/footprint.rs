@@ -3,7 +3,7 @@
 use crate::state::checked_memory;
 use core::ptr::null_mut;
 use core::sync::atomic::AtomicPtr;
-use core::sync::atomic::Ordering::Relaxed;
+use core::sync::atomic::Ordering::{Relaxed, SeqCst};
 use relive_sys::linux::constants::{O_ACCMODE, O_TRUNC, PAGE};
 use relive_sys::linux::decimal;
 use relive_sys::linux::syscall::number as call;
@@ -89,16 +89,36 @@ fn log() -> Option<&'static FootprintLog> {
     unsafe { LOG.load(Relaxed).as_ref() }
 }
 
-/// Whether [`after_call`] must see this system call.
+/// Whether [`before_call`] must see this system call.
 #[inline]
 pub(crate) fn wants(number: usize) -> bool {
     log().is_some() && names_of(number).is_some()
 }
 
-/// Logs the names that a system call of the program has used.
+/// A system call of the program whose names are not logged yet.
+pub(crate) struct PendingCall {
+    log: &'static FootprintLog,
+    names: Names,
+}
+
+/// Returns `None` unless the names of this system call must be logged.
+#[inline]
+pub(crate) fn before_call(number: usize) -> Option<PendingCall> {
+    let (log, names) = (log()?, names_of(number)?);
+    log.pending_calls.fetch_add(1, SeqCst);
+    Some(PendingCall { log, names })
+}
+
+impl PendingCall {
+    /// Logs the names that the call has used.
+    pub(crate) fn finish(self, number: usize, arguments: &[usize; 6], result: isize) {
+        add_names(self.log, self.names, number, arguments, result);
+        self.log.pending_calls.fetch_sub(1, SeqCst);
+    }
+}
+
 #[inline(never)]
-pub(crate) fn after_call(number: usize, arguments: &[usize; 6], result: isize) {
-    let Some((log, names)) = log().zip(names_of(number)) else { return };
+fn add_names(log: &FootprintLog, names: Names, number: usize, arguments: &[usize; 6], result: isize) {
     let how = if result < 0 { Use::Tries } else { Use::Changes };
     let add = |how, folder: Option<usize>, path: usize| {
         if let Some(path) = text_at(arguments[path], &mut [0; PATH_BYTES]) {
