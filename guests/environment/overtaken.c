@@ -15,6 +15,7 @@
 
 static atomic_int first;
 static volatile pid_t computer_id;
+static volatile int sleeps;
 
 static void *sleeper(void *unused)
 {
@@ -23,7 +24,7 @@ static void *sleeper(void *unused)
     (void)unused;
     // Wait for the other thread's exit with calls that order nothing. A sleep or a join would order the two.
     must(sigemptyset(&no_signal));
-    while (sched_getscheduler(computer_id) != -1)
+    for (; sched_getscheduler(computer_id) != -1; sleeps++)
         sigtimedwait(&no_signal, NULL, &(struct timespec){.tv_nsec = 20000000});
     atomic_compare_exchange_strong(&first, &none, 's');
     return NULL;
@@ -34,8 +35,16 @@ static void *computer(void *unused)
     int none = 0;
     (void)unused;
     computer_id = gettid();
-    for (volatile long round = 0; round < 200000000; round++)
-        ;
+    // Count the sleeps that take time. A replay has none, unless the other thread loses its core in each of them.
+    for (int long_sleeps = 0, counted = 0; long_sleeps < 5 && first == 0;) {
+        int before = sleeps;
+        for (volatile long round = 0; round < 1000000; round++)
+            ;
+        if (before == sleeps && before != counted) {
+            counted = before;
+            long_sleeps++;
+        }
+    }
     atomic_compare_exchange_strong(&first, &none, 'c');
     return NULL;
 }

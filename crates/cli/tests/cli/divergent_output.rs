@@ -28,7 +28,7 @@ fn a_replay_that_writes_other_bytes_diverges() {
             let replayed = run(Command::new(RELIVE).arg("replay").arg(&trace), LIMIT).expect_code(TOOL_FAILED);
             let said = replayed.stderr.lines().next().expect("a report");
             assert!(said.contains("its output differs from the recording, at "), "{said}");
-            assert!(said.ends_with("overtaken.c:63 (main)"), "{said}");
+            assert!(said.ends_with("overtaken.c:72 (main)"), "{said}");
             assert_eq!(replayed.text(), "", "bytes that differ from the recording must not be echoed");
         }
     }
@@ -50,7 +50,7 @@ fn a_replay_continues_after_a_positioned_file_write_of_other_bytes() {
             assert_eq!(*second, "relive: retrying in strict timestamp order");
         }
         assert!(said[0].contains("its output to a file differs from the recording, at "), "{said:?}");
-        assert!(said[0].ends_with("overtaken.c:58 (main), and once more; the replay went on"), "{said:?}");
+        assert!(said[0].ends_with("overtaken.c:67 (main), and once more; the replay went on"), "{said:?}");
         assert_eq!(said.len(), 2, "{said:?}");
     }
 }

@@ -154,20 +154,23 @@ const WAITS: &str = r"
 #include <sched.h>
 #include <signal.h>
 #include <unistd.h>
-static volatile int is_set, setter;
+static pthread_mutex_t locks[2] = { PTHREAD_MUTEX_INITIALIZER, PTHREAD_MUTEX_INITIALIZER };
+static void step(int which, int times) {
+    for (int i = 0; i < times; i++) { pthread_mutex_lock(&locks[which]); pthread_mutex_unlock(&locks[which]); }
+}
+static volatile int is_set, setter, is_waiting;
 static void set_late(void) {
     setter = gettid();
+    step(0, 10); /* so that timestamp order lets the other threads start */
+    while (!is_waiting) {}
     for (volatile long i = 0; i < 300000000; i++) {}
     is_set = 1;
 }
 static void wait_long(void) {
     sigset_t none;
     sigemptyset(&none);
+    is_waiting = 1;
     while (sched_getscheduler(setter) != -1) sigtimedwait(&none, 0, &(struct timespec){ 0, 20000000 });
-}
-static pthread_mutex_t locks[2] = { PTHREAD_MUTEX_INITIALIZER, PTHREAD_MUTEX_INITIALIZER };
-static void step(int which, int times) {
-    for (int i = 0; i < times; i++) { pthread_mutex_lock(&locks[which]); pthread_mutex_unlock(&locks[which]); }
 }
 ";
 
@@ -210,14 +213,20 @@ fn an_invalidated_derived_order_is_not_used_again() {
 /// Like `LATE`, but the reading thread spins until a third thread has waited, and its own lock depends on no other
 /// thread.
 const EARLY: &str = r#"
-static volatile int may_go;
+static volatile int is_looking, may_go;
 static void *sets(void *argument) {
     set_late();
     step(0, 10);
     return argument;
 }
-static void *looks(void *argument) { while (!may_go) {} step(1, 100); step(1, is_set ? 5 : 7); return argument; }
-static void *sleeps(void *argument) { wait_long(); may_go = 1; return argument; }
+static void *looks(void *argument) {
+    is_looking = 1;
+    while (!may_go) {}
+    step(1, 100);
+    step(1, is_set ? 5 : 7);
+    return argument;
+}
+static void *sleeps(void *argument) { while (!is_looking) {} wait_long(); may_go = 1; return argument; }
 int main(void) {
     void *(*work[])(void *) = { sleeps, looks, sets };
     pthread_t threads[3];
