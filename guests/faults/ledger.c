@@ -1,6 +1,7 @@
 /* Threads that write a line each under one lock: every prefix of the output
  * tells the order in which the lock was taken so far.
- * usage: ledger THREADS ROUNDS
+ * usage: ledger THREADS ROUNDS [FILE]
+ * The program does not end before FILE exists.
  */
 #include <pthread.h>
 #include <stdio.h>
@@ -33,7 +34,7 @@ static void *work(void *argument)
 int main(int argc, char **argv)
 {
     pthread_t threads[64];
-    if (argc != 3 || atoi(argv[1]) > 64)
+    if (argc < 3 || atoi(argv[1]) > 64)
         return 2;
     rounds = atol(argv[2]);
     for (long i = 0; i < atoi(argv[1]); i++)
@@ -41,6 +42,8 @@ int main(int argc, char **argv)
             return 3;
     for (int i = 0; i < atoi(argv[1]); i++)
         pthread_join(threads[i], NULL);
+    while (argc > 3 && access(argv[3], F_OK) != 0)
+        usleep(10000);
     printf("done, order %08x\n", fingerprint);
     return 0;
 }

@@ -31,12 +31,18 @@ static void compute(unsigned long steps) {
     for (unsigned long i = 0; i < steps; i++) counted += i;
 }
 
+/* The fastest of several measurements counts, because a virtual machine may charge a pause as CPU time. */
 static unsigned long steps_of(double seconds) {
-    struct timespec a, b;
-    clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &a);
-    compute(1000000);
-    clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &b);
-    return (unsigned long)(seconds * 1e6 / (b.tv_sec - a.tv_sec + (b.tv_nsec - a.tv_nsec) * 1e-9));
+    double least = 1e9;
+    for (int i = 0; i < 5; i++) {
+        struct timespec a, b;
+        clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &a);
+        compute(1000000);
+        clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &b);
+        double time = b.tv_sec - a.tv_sec + (b.tv_nsec - a.tv_nsec) * 1e-9;
+        if (time < least) least = time;
+    }
+    return (unsigned long)(seconds * 1e6 / least);
 }
 
 /* Whether the wait was interrupted. Each wait times out after 50 ms, except sleep, which takes 1 s. */

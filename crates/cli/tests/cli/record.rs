@@ -279,8 +279,8 @@ fn unordered_futex_waits_get_a_warning() {
         #include <unistd.h>
         static int word;
         static void *wait_for_it(void *unused) {
-            while (!__atomic_load_n(&word, __ATOMIC_ACQUIRE))
-                syscall(SYS_futex, &word, FUTEX_WAIT_PRIVATE, 0, (void *)0, (void *)0, 0);
+            do syscall(SYS_futex, &word, FUTEX_WAIT_PRIVATE, 0, (void *)0, (void *)0, 0);
+            while (!__atomic_load_n(&word, __ATOMIC_ACQUIRE));
             return unused;
         }
         int main(void) {

@@ -163,7 +163,13 @@ fn a_partial_damaged_or_foreign_solution_is_not_used() {
 #[test(full)]
 fn an_interrupted_search_keeps_its_progress() {
     let site = built("search/setting");
-    let recorded = diverging(&site, "./p");
+    // If the threads have hardly overlapped, the first attempt with a hold ends the search.
+    let has_several_changes = |recorded: &Ended| {
+        let number = |line: &str| line.strip_prefix("request ").unwrap().parse().unwrap();
+        let requests: Vec<u32> = recorded.text().lines().map(number).collect();
+        requests.chunk_by(|one, next| one + 1 == *next).count() >= 3
+    };
+    let recorded = (0..100).map(|_| diverging(&site, "./p")).find(has_several_changes).expect("threads that overlap");
     let script = "RELIVE_LOG=debug relive replay --search t 2> log &
         until grep -qs 'attempt with [1-9][0-9]* holds' log; do kill -0 $! || exit; sleep 0.01; done; kill $!; wait $!";
     site.run(script).expect_code(125);

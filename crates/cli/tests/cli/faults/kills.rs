@@ -131,23 +131,19 @@ fn a_program_goes_on_when_its_launcher_is_killed() {
     let folder = tempfile::tempdir().expect("a folder");
     let program = timed::guest(folder.path(), "ledger");
     let mut rng = Rng::new(9);
-    let mut survivors = 0;
     for number in 0..kills(LAUNCHER_KILLS) {
         let trace = folder.path().join(format!("orphan-{number}"));
-        let mut running = timed::start(timed::record_with(options(number), &trace, &program).args(["4", "400000"]));
+        let killed = trace.with_extension("killed");
+        let mut record = timed::record_with(options(number), &trace, &program);
+        let mut running = timed::start(record.args(["4", "400000"]).arg(&killed));
         let launcher = running.pid();
         assert!(running.wait_until(START, |r| !r.stdout_so_far().is_empty()), "the program wrote nothing");
         let orphan = timed::children(launcher);
         std::thread::sleep(Duration::from_micros(rng.below(50_000) as u64));
         timed::kill(&launcher.to_string());
+        std::fs::write(&killed, "").expect("the file that lets the program end");
         let ended = running.wait_until(LIMIT, |_| orphan.iter().all(|p| !Path::new(&format!("/proc/{p}")).exists()));
-        let recorded = running.wait(LIMIT);
-        if recorded.code == 0 {
-            // On a busy machine the recording may finish before the kill.
-            continue;
-        }
-        survivors += 1;
-        let recorded = recorded.expect_code(128 + 9);
+        let recorded = running.wait(LIMIT).expect_code(128 + 9);
         assert!(ended, "the program did not end after its launcher was killed\n{}", recorded.stderr);
         assert!(recorded.text().contains("\ndone, order "), "the program did not finish\n{}", recorded.stderr);
         let replayed = timed::run(&mut timed::replay(&trace), LIMIT);
@@ -158,5 +154,4 @@ fn a_program_goes_on_when_its_launcher_is_killed() {
         assert!(replayed.code == TOOL_FAILED && ends, "exit status {} at the end\n{}", replayed.code, replayed.stderr);
         std::fs::remove_dir_all(&trace).expect("the trace");
     }
-    assert!(survivors > 0, "no launcher was killed in time");
 }

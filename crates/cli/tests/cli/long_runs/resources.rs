@@ -1,6 +1,6 @@
 //! Tests that the code cache, the memory and the disk suffice for a long run.
 
-use super::{built, expect, stop};
+use super::{await_output, built, expect, stop};
 use relive_testing::needs;
 use relive_testing::site::{LIMIT, Site, messages};
 use relive_testing::timed::{self, Running, TOOL_FAILED};
@@ -39,11 +39,17 @@ fn all_threads_go_on_when_the_translator_ends_the_recording() {
 #[test(full)]
 fn an_ended_process_gives_back_its_disk_space() {
     let site = Site::new();
-    site.write("script", "for i in $(seq 60); do /bin/true; done; du -sk t | cut -f1");
-    let kib = |command| site.run(command).expect_code(0).text().trim().parse::<u64>().unwrap();
-    let during = kib("relive record -o t sh script");
-    let after = kib("du -sk t | cut -f1");
-    assert!(during < after + (15 << 10), "{during} KiB, and then {after}");
+    site.write("script", "for i in $(seq 60); do /bin/true; done; echo ready; : < $1");
+    let kib = |trace| site.run(&format!("du -sk {trace} | cut -f1")).text().trim().parse::<u64>().unwrap();
+    site.run("mkfifo end && relive record -o ended sh script /dev/null").expect_code(0);
+    let after = kib("ended");
+    let mut recorder = site.start("exec relive record -o running sh script end");
+    await_output(&mut recorder, "ready");
+    // No process waits for the thread that frees the space.
+    let is_small = recorder.wait_until(LIMIT, |_| kib("running") < after + (15 << 10));
+    assert!(is_small, "{} KiB, and {after} in a complete trace", kib("running"));
+    site.write("end", "");
+    recorder.wait(LIMIT).expect_code(0);
 }
 
 #[test(full)]

@@ -82,7 +82,10 @@ fn control_block_of(launcher: &Child) -> File {
 }
 
 fn state_of(control: &File, index: usize) -> Option<u32> {
-    let offset = offset_of!(Control, scheduler.members) + index * size_of::<Member>() + offset_of!(Member, state);
+    word_at(control, offset_of!(Control, scheduler.members) + index * size_of::<Member>() + offset_of!(Member, state))
+}
+
+fn word_at(control: &File, offset: usize) -> Option<u32> {
     let mut word = [0; 4];
     control.read_exact_at(&mut word, offset as u64).ok()?;
     Some(u32::from_ne_bytes(word))
@@ -94,6 +97,9 @@ fn record_with_damage(sandbox: &Sandbox, offset: usize, bytes: &[u8]) -> Run {
     let control = control_block_of(&launcher);
     let blocked = [member::IN_KERNEL, member::WAITING, member::WAITING].map(Some);
     wait_for("all threads to wait", || ([0, 1, 2].map(|index| state_of(&control, index)) == blocked).then_some(()));
+    // The last of them gives up the domain after it has stored its state.
+    let holder = offset_of!(Control, scheduler.shared.holder);
+    wait_for("the domain to be free", || word_at(&control, holder).filter(|&holder| holder == 0));
     control.write_all_at(bytes, offset as u64).unwrap();
     launcher.stdin.take().unwrap().write_all(b"x").unwrap();
     sandbox.finish(launcher)

@@ -27,7 +27,8 @@ fn no_process_of_a_failed_run_meets_a_trial() {
 
 #[test]
 fn a_program_that_fails_only_natively_does_not_pass() {
-    let run = shell(&Sandbox::new(), "$RELIVE hunt -n 8 -- sh -c 'grep -q relive /proc/$$/maps || exit 3'");
+    // With more jobs, one native run may serve for two that become due together.
+    let run = shell(&Sandbox::new(), "$RELIVE hunt -n 8 -j 1 -- sh -c 'grep -q relive /proc/$$/maps || exit 3'");
     assert!(run.status == Some(125) && run.stderr.contains("2 of 2 runs failed; the first exited with 3"), "{run:?}");
 }
 

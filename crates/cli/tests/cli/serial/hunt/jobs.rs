@@ -63,7 +63,9 @@ fn a_collision_is_no_finding_and_does_not_hide_one() {
 
 #[test(full)]
 fn a_rare_failure_beside_harmless_sharing_is_no_success() {
-    let script = "echo >>log; sleep 0.05; test $(wc -l <log) -lt 12 || ! mkdir once";
+    // The run that fails waits until another one has opened the file meanwhile.
+    let script = "echo >>log; sleep 0.05; test $(wc -l <log) -lt 12 || ! mkdir once ||
+        { until test $(wc -l <log) -ge 13; do sleep 0.01; done; exit 1; }";
     let run = shell(&Sandbox::new(), &format!("$RELIVE hunt -n 20 -j 2 --max-stall 0 sh -c '{script}'"));
     assert!(run.status == Some(125) && run.stderr.contains("the dropped failure may be the program's own"), "{run:?}");
 }
