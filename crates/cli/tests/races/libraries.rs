@@ -124,7 +124,9 @@ fn the_last_owner_of_any_object_of_libstdcxx_frees_it() {
 #[test(full)]
 fn a_descriptors_use_races_with_its_close() {
     let site = built("gcc $G/close.c");
-    assert!(racy(&site, "", "file descriptor").contains("closes"));
+    for first in ["write", "close"] {
+        assert!(racy(&site, first, "file descriptor").contains("closes"), "{first}");
+    }
     clean(&site, "joined");
 }
 

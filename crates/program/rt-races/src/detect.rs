@@ -245,6 +245,7 @@ impl Detector {
             DetectorEvent::OrderedAccess(instruction) => self.ordered_access(me, instruction),
             DetectorEvent::Syscall(call) => self.follow_syscall(me, call),
             DetectorEvent::SyscallAccess { written, range } => self.syscall_access(me, *written, range),
+            DetectorEvent::WriteToClosed(descriptor) => self.touch_descriptor(me, *descriptor, false),
         }
     }
 

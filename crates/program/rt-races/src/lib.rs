@@ -127,6 +127,8 @@ enum DetectorEvent<'a> {
     Syscall(channels::Syscall<'a>),
     /// A system call read or wrote the range, either in the kernel or emulated from the recording.
     SyscallAccess { written: bool, range: Range<u64> },
+    /// A write to this descriptor has failed with `EBADF`.
+    WriteToClosed(u32),
 }
 
 /// True if race detection is on in this process.

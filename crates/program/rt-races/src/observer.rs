@@ -12,7 +12,9 @@ use relive_rt::state::control;
 use relive_rt::state::object_clock::ObjectClock;
 use relive_rt::state::thread::{self, Thread};
 use relive_sys::linux::constants::PR_SET_NAME;
+use relive_sys::linux::constants::neg_errno::EBADF;
 use relive_sys::linux::syscall::number::PRCTL;
+use relive_syscall_table::Order;
 use relive_trace::control::flag;
 use relive_trace::races::LOADER_LOCK;
 
@@ -113,8 +115,14 @@ impl Observer for RaceDetector {
             dispatch(&unsafe { named(thread::current().index.get(), arguments[1]) });
         }
         // A vfork child shares the detector, but has its own descriptors.
-        if let Some(effect) = channels::Effect::of(number).filter(|_| !thread::current().vfork.is_running()) {
+        if thread::current().vfork.is_running() {
+            return;
+        }
+        let row = relive_syscall_table::row(number);
+        if let Some(effect) = row.descriptors {
             dispatch(&DetectorEvent::Syscall(channels::Syscall { effect, arguments, result }));
+        } else if result == EBADF && matches!(row.order, Some(Order::ReleasesDescriptor | Order::ExchangesDescriptor)) {
+            dispatch(&DetectorEvent::WriteToClosed(arguments[0] as u32));
         }
     }
 }

@@ -42,7 +42,7 @@ impl Detector {
         }
     }
 
-    fn touch_descriptor(&self, me: u32, descriptor: u32, closes: bool) {
+    pub(super) fn touch_descriptor(&self, me: u32, descriptor: u32, closes: bool) {
         if let Some(byte) = byte_of(descriptor).filter(|_| !single_threaded::has_one_thread()) {
             self.syscall_access(me, closes, &byte);
         }
