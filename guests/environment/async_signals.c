@@ -142,9 +142,10 @@ int main(int count, char **arguments)
     if (!strcmp(clock, "jump"))
         jumps = 1;
     must_be(sigaction(number, &action, NULL) == 0);
-    must_be(setitimer(which, &timer, NULL) == 0);
+    if (!sigsetjmp(back, 1))
+        must_be(setitimer(which, &timer, NULL) == 0);
     // A jump begins the loop again, a few times.
-    if (!sigsetjmp(back, 1) || struck < 5)
+    if (!jumps || struck < 5)
         result = compute(arguments[1], (unsigned long)atol(arguments[3]));
     must_be(setitimer(which, &none, NULL) == 0);
     printf("%lu %d\n", result, (int)struck);

@@ -169,7 +169,7 @@ fn stat_fields<'a>(folder: &[u8], tid: u32, buffer: &'a mut [u8; 256]) -> &'a [u
 #[cfg(test)]
 mod tests {
     use super::{cpu_time_ns, has_ended, is_gone, is_running};
-    use crate::linux::syscall::{getpid, gettid};
+    use crate::linux::syscall::{getpid, gettid, thread_exists};
 
     #[test]
     fn the_calling_thread_runs_and_a_blocked_one_does_not() {
@@ -186,6 +186,10 @@ mod tests {
         }
         drop(end);
         assert!(waiting.join().unwrap().is_err());
+        // The kernel wakes the joiner while the thread still runs.
+        while thread_exists(getpid(), tid) {
+            std::thread::yield_now();
+        }
         assert!(!is_running(tid));
     }
 
@@ -196,7 +200,7 @@ mod tests {
             std::hint::spin_loop();
         }
         let ended = std::thread::spawn(gettid).join().unwrap();
-        while !is_gone(getpid(), ended) {
+        while thread_exists(getpid(), ended) {
             std::thread::yield_now();
         }
         assert_eq!(cpu_time_ns(ended), 0);
