@@ -100,6 +100,8 @@ int main(int argc, char **argv)
     } else if (is(end, "locked") || is(end, "own")) {
         is(end, "own") ? (void)locks(NULL) : ended(started(locks));
         must_be(pthread_mutex_destroy(&box->mutex) == EBUSY); // race locked
+    } else if (is(end, "freed") || is(end, "init")) {
+        side_by_side(ends, uses, NULL);
     } else {
         side_by_side(uses, ends, NULL);
     }

@@ -67,7 +67,9 @@ static void *miscounts(void *argument)
 int main(int argc, char **argv)
 {
     how = word(argc, argv, 1, "");
-    if (strncmp(how, "update", 6) == 0)
+    if (is(how, "update_first"))
+        side_by_side(miscounts, counts, NULL);
+    else if (strncmp(how, "update", 6) == 0)
         side_by_side(counts, miscounts, NULL);
     else
         side_by_side(produces, consumes, NULL);

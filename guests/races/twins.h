@@ -90,7 +90,7 @@ static inline void each_unlock_counts(pthread_mutex_t *mutex)
 #endif
 
 // In one of two threads beside the main thread, waits until the other has ended, by nothing that orders the two. A fixed
-// sleep is too short on a busy machine.
+// sleep is too short on a busy machine. The caller must be the later thread, or the other may not exist yet.
 // The folder has two links and one for each thread, and ThreadSanitizer has a thread of its own.
 // The last sleep lets a replay catch up with the other thread's end.
 static inline void outlive_the_other(void)

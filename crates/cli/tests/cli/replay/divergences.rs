@@ -8,16 +8,27 @@ use std::fs;
 
 /// One worker thread, which deviates halfway through if the file `switch` exists.
 const SWITCH: &str = r#"
+#include <fcntl.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
+/* Waits until the first thread has slept for a while. A fixed sleep is too short on a busy machine. */
+static void await_join(void) {
+    for (int asleep = 0; asleep < 20; usleep(5000)) {
+        char stat[128] = "";
+        int file = open("/proc/self/stat", O_RDONLY);
+        asleep = read(file, stat, sizeof stat - 1) > 0 && strstr(stat, ") S ") ? asleep + 1 : 0;
+        close(file);
+    }
+}
 static pthread_mutex_t m = PTHREAD_MUTEX_INITIALIZER;
 static volatile int forever = 1;
 static void step(void) { pthread_mutex_lock(&m); pthread_mutex_unlock(&m); }
 static void *idle(void *unused) { return unused; }
 static void other_way(int way) {
-    pthread_t t; usleep(100000); /* by then the first thread waits */
+    pthread_t t; await_join();
     if (way == 1) step();
     if (way == 2) while (forever) { }
     if (way == 3) pthread_create(&t, 0, idle, 0);
@@ -58,28 +69,28 @@ fn each_kind_of_divergence_has_its_own_report() {
     }
     assert_snapshot!(seen, @r"
     1: 125
-    relive: replay SANDBOX/traces/switch-program-1 diverged: thread 0.0, lock after the last of its 40 recorded events, at SANDBOX/switch-program.c:8 (step)
-    relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:31 (main)
+    relive: replay SANDBOX/traces/switch-program-1 diverged: thread 0.0, lock after the last of its 40 recorded events, at SANDBOX/switch-program.c:19 (step)
+    relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:42 (main)
     relive: likely cause: unknown; threads ran in parallel, so a data race, an inline atomic or a raw futex call may turn out differently; the trace lacks the program's inputs (time, files, sockets, signals)
     relive: to record the inputs too: relive record -- ./switch-program 1
     2: 125
-    relive: replay SANDBOX/traces/switch-program-2 diverged: thread 0.0, after event 20 of 40: spins outside any recorded operation, at SANDBOX/switch-program.c:13 (other_way)
-    relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:31 (main)
-    relive: likely cause: thread 0.0 spins at SANDBOX/switch-program.c:13 (other_way): it waits for another thread in a way that was not recorded; the trace lacks the program's inputs (time, files, sockets, signals)
+    relive: replay SANDBOX/traces/switch-program-2 diverged: thread 0.0, after event 20 of 40: spins outside any recorded operation, at SANDBOX/switch-program.c:24 (other_way)
+    relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:42 (main)
+    relive: likely cause: thread 0.0 spins at SANDBOX/switch-program.c:24 (other_way): it waits for another thread in a way that was not recorded; the trace lacks the program's inputs (time, files, sockets, signals)
     relive: to record the inputs too: relive record -- ./switch-program 2
     3: 125
-    relive: replay SANDBOX/traces/switch-program-3 diverged: thread 0.0, event 21 of 40: create of a thread that is not in the recording, at SANDBOX/switch-program.c:14 (other_way)
-    relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:31 (main)
+    relive: replay SANDBOX/traces/switch-program-3 diverged: thread 0.0, event 21 of 40: create of a thread that is not in the recording, at SANDBOX/switch-program.c:25 (other_way)
+    relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:42 (main)
     relive: likely cause: unknown; threads ran in parallel, so a data race, an inline atomic or a raw futex call may turn out differently; the trace lacks the program's inputs (time, files, sockets, signals)
     relive: to record the inputs too: relive record -- ./switch-program 3
     4: 125
-    relive: replay SANDBOX/traces/switch-program-4 diverged: thread 0.0, after event 20 of 40: blocks outside any recorded operation, at SANDBOX/switch-program.c:15 (other_way)
-    relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:31 (main)
-    relive: likely cause: thread 0.0 blocks at SANDBOX/switch-program.c:15 (other_way): it waits for another thread in a way that was not recorded; the trace lacks the program's inputs (time, files, sockets, signals)
+    relive: replay SANDBOX/traces/switch-program-4 diverged: thread 0.0, after event 20 of 40: blocks outside any recorded operation, at SANDBOX/switch-program.c:26 (other_way)
+    relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:42 (main)
+    relive: likely cause: thread 0.0 blocks at SANDBOX/switch-program.c:26 (other_way): it waits for another thread in a way that was not recorded; the trace lacks the program's inputs (time, files, sockets, signals)
     relive: to record the inputs too: relive record -- ./switch-program 4
     5: 125
-    relive: replay SANDBOX/traces/switch-program-5 diverged: thread 0.0, after event 25 of 40: it waits in libc-leave for event 9 of thread 0, and no thread can continue, at SANDBOX/switch-program.c:16 (other_way)
-    relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:31 (main)
+    relive: replay SANDBOX/traces/switch-program-5 diverged: thread 0.0, after event 25 of 40: it waits in libc-leave for event 9 of thread 0, and no thread can continue, at SANDBOX/switch-program.c:27 (other_way)
+    relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:42 (main)
     relive: likely cause: unknown; threads ran in parallel, so a data race, an inline atomic or a raw futex call may turn out differently; the trace lacks the program's inputs (time, files, sockets, signals)
     relive: to record the inputs too: relive record -- ./switch-program 5
     6: 125
@@ -89,13 +100,13 @@ fn each_kind_of_divergence_has_its_own_report() {
     relive: likely cause: unknown; threads ran in parallel, so a data race, an inline atomic or a raw futex call may turn out differently; the trace lacks the program's inputs (time, files, sockets, signals)
     relive: to record the inputs too: relive record -- ./switch-program 6
     7: 125
-    relive: replay SANDBOX/traces/switch-program-7 diverged: thread 0.0, event 22 of 40: lock, but the object 0x5555555580a0 is not free, at SANDBOX/switch-program.c:8 (step)
-    relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:31 (main)
+    relive: replay SANDBOX/traces/switch-program-7 diverged: thread 0.0, event 22 of 40: lock, but the object 0x5555555580c0 is not free, at SANDBOX/switch-program.c:19 (step)
+    relive:   thread 0: 1 of 9 events, is blocked, at SANDBOX/switch-program.c:42 (main)
     relive: likely cause: unknown; threads ran in parallel, so a data race, an inline atomic or a raw futex call may turn out differently; the trace lacks the program's inputs (time, files, sockets, signals)
     relive: to record the inputs too: relive record -- ./switch-program 7
     8: 125
-    relive: replay SANDBOX/traces/switch-program-8 diverged: thread 0.0, it ended after 20 of 40 recorded events, at SANDBOX/switch-program.c:31 (main)
-    relive:   thread 0: 1 of 9 events, runs, at SANDBOX/switch-program.c:31 (main)
+    relive: replay SANDBOX/traces/switch-program-8 diverged: thread 0.0, it ended after 20 of 40 recorded events, at SANDBOX/switch-program.c:42 (main)
+    relive:   thread 0: 1 of 9 events, runs, at SANDBOX/switch-program.c:42 (main)
     relive: likely cause: unknown; threads ran in parallel, so a data race, an inline atomic or a raw futex call may turn out differently; the trace lacks the program's inputs (time, files, sockets, signals)
     relive: to record the inputs too: relive record -- ./switch-program 8
     ");
@@ -138,9 +149,9 @@ fn a_divergence_in_derived_order_is_retried_in_timestamp_order() {
     assert_eq!(replayed.status, Some(125));
     let lines: Vec<_> = replayed.stderr.lines().filter(|line| !line.starts_with("relive:   ")).take(3).collect();
     assert_snapshot!(lines.join("\n"), @r"
-    relive: the replay in the derived order diverged: thread 0.0, event 21 of 40: create of a thread that is not in the recording, at SANDBOX/switch-program.c:14 (other_way)
+    relive: the replay in the derived order diverged: thread 0.0, event 21 of 40: create of a thread that is not in the recording, at SANDBOX/switch-program.c:25 (other_way)
     relive: retrying in strict timestamp order
-    relive: replay SANDBOX/traces/switch-program-1 diverged: thread 0.0, event 21 of 40: create of a thread that is not in the recording, at SANDBOX/switch-program.c:14 (other_way)
+    relive: replay SANDBOX/traces/switch-program-1 diverged: thread 0.0, event 21 of 40: create of a thread that is not in the recording, at SANDBOX/switch-program.c:25 (other_way)
     ");
 }
 
