@@ -33,7 +33,7 @@ jobs:
     timeout-minutes: 60
     container:
       # The version is `rust-version` of Cargo.toml, which `cargo xtask tidy` checks.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests make namespaces and mounts, and leave orphans for init to reap. MPI and Chromium use /dev/shm.
       options: --privileged --init --shm-size=2g
     steps:

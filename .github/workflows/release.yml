@@ -14,7 +14,7 @@ jobs:
     timeout-minutes: 60
     container:
       # The version is `rust-version` of Cargo.toml, which `cargo xtask tidy` checks.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v5

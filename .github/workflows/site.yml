@@ -16,7 +16,7 @@ jobs:
     timeout-minutes: 20
     container:
       # The version is `rust-version` of Cargo.toml, which `cargo xtask tidy` checks.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
         with:

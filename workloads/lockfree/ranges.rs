@@ -17,7 +17,7 @@ fn take(range: &AtomicU64, share: fn(u64) -> u64) -> Option<(u64, u64)> {
     let start = |word: u64| word & 0xFFFF_FFFF;
     let length = |word: u64| (word >> 32) - start(word);
     let old =
-        range.fetch_update(AcqRel, Acquire, |word| (length(word) > 0).then(|| word + share(length(word)))).ok()?;
+        range.try_update(AcqRel, Acquire, |word| (length(word) > 0).then(|| word + share(length(word)))).ok()?;
     Some((start(old), start(old) + share(length(old))))
 }
 

@@ -14,7 +14,7 @@ pub(crate) fn check(compilers: &[&str]) -> Outcome {
         missing.push("Linux on x86-64".to_owned());
     }
     for (name, [program, argument], (major, minor)) in SYSTEM {
-        let printed = run::capture(Command::new(program).arg(argument)).map(|output| output.stdout).unwrap_or_default();
+        let printed = run::capture(Command::new(program).arg(argument)).map_or_default(|output| output.stdout);
         if version_in(&String::from_utf8_lossy(&printed)).is_none_or(|version| version < (major, minor)) {
             missing.push(format!("{name} {major}.{minor} or later"));
         }

@@ -88,7 +88,7 @@ fn arrange_options(mut command: Command, example: &str) -> Command {
             command = command.mut_arg(id, |option| option.help_heading(title).hide_short_help(title == EXPERT));
         }
     }
-    let notes = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default();
+    let notes = command.get_after_help().map_or_default(|text| format!("{text}\n\n"));
     command.after_help(format!("{notes}Example: relive {example}"))
 }
 

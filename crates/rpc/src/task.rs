@@ -63,7 +63,7 @@ thread_local! {
 
 impl Task {
     pub(crate) fn new(journal: &'static Journal, id: TaskId) -> Arc<Self> {
-        let notes = journal.plan.as_ref().map(|plan| plan.take_notes(&id)).unwrap_or_default();
+        let notes = journal.plan.as_ref().map_or_default(|plan| plan.take_notes(&id));
         Arc::new(Self {
             journal,
             id,

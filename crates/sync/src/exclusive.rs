@@ -26,7 +26,10 @@ pub struct Exclusive<T: ?Sized> {
 
 guard!(
     /// An access to an [`Exclusive`].
-    ExclusiveGuard, MutexGuard, true, DerefMut
+    ExclusiveGuard,
+    MutexGuard,
+    true,
+    DerefMut
 );
 
 impl<T> Exclusive<T> {

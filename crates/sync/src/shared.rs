@@ -26,11 +26,16 @@ pub struct Shared<T: ?Sized> {
 
 guard!(
     /// A read access to a [`Shared`].
-    ReadGuard, RwLockReadGuard, false
+    ReadGuard,
+    RwLockReadGuard,
+    false
 );
 guard!(
     /// A write access to a [`Shared`].
-    WriteGuard, RwLockWriteGuard, true, DerefMut
+    WriteGuard,
+    RwLockWriteGuard,
+    true,
+    DerefMut
 );
 
 impl<T> Shared<T> {

@@ -112,7 +112,7 @@ impl Header {
         let own = [MAGIC, self.length, self.events, self.ending.to_word(), self.kind as u64];
         let words = own.into_iter().chain([self.id, self.part, self.process, self.parent, self.program]);
         let mut bytes = [0; BYTES];
-        for (place, word) in bytes.chunks_exact_mut(8).zip(words.chain(self.identity)) {
+        for (place, word) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(words.chain(self.identity)) {
             place.copy_from_slice(&word.to_le_bytes());
         }
         bytes[NAME_AT..].copy_from_slice(&self.name);

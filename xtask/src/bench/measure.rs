@@ -67,7 +67,7 @@ pub(crate) fn children_seconds() -> f64 {
         (user.tv_sec() + system.tv_sec()) as f64 + 1e-6 * (user.tv_usec() + system.tv_usec()) as f64
     };
     // `getrusage` fails only for an invalid first argument.
-    getrusage(UsageWho::RUSAGE_CHILDREN).map(seconds).unwrap_or_default()
+    getrusage(UsageWho::RUSAGE_CHILDREN).map_or_default(seconds)
 }
 
 /// The peak resident memory of `command` in MB, as the kernel reports it to a parent.

@@ -83,7 +83,7 @@ pub(super) fn try_workload<'w>(workload: &'w Workload, steps: &Steps) -> Outcome
     // Replays and analyses add files to the trace.
     let size = steps.run("size", &format!("du -s -B1 {TRACE} | cut -f1"), workload.size.limit())?;
     let bytes = json(&size).as_u64().ok_or_else(|| Failure::Other(format!("field: {}", size.stderr)))?;
-    let rank = workload.rank.map(|rank| format!("--rank {rank}")).unwrap_or_default();
+    let rank = workload.rank.map_or_default(|rank| format!("--rank {rank}"));
     let level = level(workload, steps);
     let result = if is_unchanged {
         replay(workload, steps, &recorded, &expected)?.map(|_| "replays".to_owned())
@@ -92,7 +92,7 @@ pub(super) fn try_workload<'w>(workload: &'w Workload, steps: &Steps) -> Outcome
     };
     let budget = BUDGET_BASE + Duration::from_secs_f64(BUDGET_FACTOR * native.times.cpu);
     let gdb = GDB_COMMANDS.map(|command| format!("--gdb-command '{command}'")).join(" ");
-    let process = workload.process.as_ref().map(|process| format!("--process {process}")).unwrap_or_default();
+    let process = workload.process.as_ref().map_or_default(|process| format!("--process {process}"));
     let debug = format!("replay {rank} {process} {TRACE} --gdb --gdb-batch {gdb}");
     let analyses = [
         ("races", judge_analysis(&relive(steps, "races", &format!("races {rank} {TRACE}"), budget)?)),
@@ -118,7 +118,7 @@ fn names_syscall_level(ended: &Ended) -> bool {
 
 /// The level that relive has chosen, from the manifest of the trace or of its rank.
 fn level(workload: &Workload, steps: &Steps) -> String {
-    let rank = workload.rank.map(|rank| format!("rank-{rank}")).unwrap_or_default();
+    let rank = workload.rank.map_or_default(|rank| format!("rank-{rank}"));
     let bytes = std::fs::read(steps.path("trace").join(rank).join("manifest.json")).unwrap_or_default();
     let Ok(manifest) = serde_json::from_slice::<Value>(&bytes) else { return "unknown".to_owned() };
     if relive(steps, "ps", &format!("ps {TRACE}"), workload.size.limit())

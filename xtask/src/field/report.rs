@@ -84,7 +84,7 @@ pub(super) fn line(row: &Row) -> String {
         cells.push(format!("{:.1}", recording.cpu_seconds / row.native_cpu_seconds));
         cells.push(size(recording.bytes));
         cells.extend(recording.analyses.iter().map(|(_, verdict)| cell(verdict)));
-        cells.push(row.parallel.as_ref().map(ToString::to_string).unwrap_or_default());
+        cells.push(row.parallel.as_ref().map_or_default(ToString::to_string));
     }
     format!("| {} |", cells.join(" | "))
 }

@@ -41,7 +41,7 @@ pub(crate) struct PackArgs {
 pub(super) fn run(options: &PackArgs) -> Result<u8> {
     let folder = open::find(options.trace.as_deref())?;
     let name = folder.file_name().unwrap_or_default().to_string_lossy();
-    let rank = options.rank.map(|rank| format!("-rank-{rank}")).unwrap_or_default();
+    let rank = options.rank.map_or_default(|rank| format!("-rank-{rank}"));
     let to = options.output.clone().unwrap_or_else(|| PathBuf::from(format!("{name}{rank}.{EXTENSION}")));
     if std::fs::symlink_metadata(&to).is_ok() {
         bail!("write {}: it exists already; remove it or name another file with -o", to.display());

@@ -59,7 +59,7 @@ impl ChaosArgs {
             seed: self.seed.unwrap_or_else(random_seed),
             timeout: self.timeout,
             wakes_spuriously: self.spurious_wakeups,
-            probe: probe.map(|relive| vec![relive.into(), "locks".into(), "--for-hunt".into()]).unwrap_or_default(),
+            probe: probe.map_or_default(|relive| vec![relive.into(), "locks".into(), "--for-hunt".into()]),
             hunt: self.hunt,
             plan: Plan { choices: self.choices.clone(), ..self.plan.clone() },
         })

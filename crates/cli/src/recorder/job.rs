@@ -276,7 +276,7 @@ pub(crate) fn record_with_launcher(
             trace.note_outputs();
             if !options.quiet {
                 let ranks = output::counted(trace.size().into(), "rank");
-                let failure = describe::first_failure(&trace).map(|text| format!("; {text}")).unwrap_or_default();
+                let failure = describe::first_failure(&trace).map_or_default(|text| format!("; {text}"));
                 let seed = job.chaos.map_or(String::new(), |chaos| format!(", seed {}", chaos.seed));
                 message::say(format_args!("recorded to {} ({ranks}{seed}{failure})", folder.display()));
             }

@@ -67,7 +67,7 @@ fn compare(case: &Case, report: &Report) -> Result<(), String> {
     for race in &report.races {
         let matches = |pair: &Pair| matches_pair(pair, race, &lines);
         let listed = case.pairs.iter().chain(&case.possible).find(|pair| matches(pair));
-        let listed = listed.map(|pair| format!(" ({pair})")).unwrap_or_default();
+        let listed = listed.map_or_default(|pair| format!(" ({pair})"));
         let fault = if let Some(index) = case.pairs.iter().position(matches) {
             was_found[index] = true;
             wrong_class(case.class(&case.pairs[index]), race.certainty)

@@ -218,7 +218,7 @@ impl Case {
     /// The name of the test for the argument line `run`.
     pub(crate) fn name(&self, run: &str) -> String {
         let stem = self.guest.split('.').next().unwrap_or_default();
-        let compiler = self.compiler.as_ref().map(|compiler| format!("{compiler}::")).unwrap_or_default();
+        let compiler = self.compiler.as_ref().map_or_default(|compiler| format!("{compiler}::"));
         format!("{stem}::{compiler}{}", run.replace(' ', "_"))
     }
 

@@ -57,7 +57,7 @@ pub fn logged_replay(replayer: &Replayer, logs: &EventLogs, races: Option<&Saved
         let has_crashed = process.fatal_signal.is_some_and(|fatal| fatal.is_crash());
         let has_ended = has_crashed || matches!(process.end, End::Exited { .. } | End::Executed { .. });
         let member = members.get(&process.index);
-        let name = member.map(|member| member.name()).unwrap_or_default();
+        let name = member.map_or_default(|member| member.name());
         let forked_from = member.and_then(|it| if let Origin::Fork(parent) = it.origin { Some(parent) } else { None });
         let has_failed = has_crashed || matches!(process.end, End::Exited { code: 1.., .. });
         (process.index, source::Process { pid: process.pid, name, has_ended, has_failed, forked_from })

@@ -152,7 +152,7 @@ fn role(name: &str) -> Role {
         "libutil.so.",
     ];
     const CXX: [&str; 3] = ["libstdc++.so.", "libc++.so.", "libc++abi.so."];
-    let file = Path::new(name).file_name().map(|f| f.to_string_lossy()).unwrap_or_default();
+    let file = Path::new(name).file_name().map_or_default(|f| f.to_string_lossy());
     let is_one_of = |prefixes: &[&str]| prefixes.iter().any(|prefix| file.starts_with(prefix));
     if is_one_of(&GLIBC) {
         Role::Glibc

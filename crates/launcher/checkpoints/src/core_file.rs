@@ -7,7 +7,7 @@ mod notes;
 pub(crate) mod vectors;
 
 use crate::halt::Halt;
-use object::elf::{self, FileHeader64, ProgramHeader64};
+use object::elf::{self, FileHeader64, ProgramFlags, ProgramHeader64, ProgramType};
 use object::{LittleEndian as LE, U32, U64, bytes_of, bytes_of_slice, from_bytes};
 use relive_processes::maps::Mapping;
 use relive_processes::procfs;
@@ -123,8 +123,8 @@ impl<'a> Segment<'a> {
         }))
     }
 
-    fn flags(&self) -> u32 {
-        let flag = |is_set, flag| if is_set { flag } else { 0 };
+    fn flags(&self) -> ProgramFlags {
+        let flag = |is_set, flag| if is_set { flag } else { ProgramFlags(0) };
         flag(self.mapping.is_executable(), elf::PF_X)
             | flag(self.mapping.is_writable(), elf::PF_W)
             | flag(self.mapping.is_readable(), elf::PF_R)
@@ -158,7 +158,7 @@ fn file_header(segments: u16) -> FileHeader64<LE> {
     header.e_ident.version = elf::EV_CURRENT;
     header.e_type.set(LE, elf::ET_CORE);
     header.e_machine.set(LE, elf::EM_X86_64);
-    header.e_version.set(LE, elf::EV_CURRENT.into());
+    header.e_version.set(LE, elf::EV_CURRENT.0.into());
     header.e_phoff.set(LE, HEADER_BYTES);
     header.e_ehsize.set(LE, HEADER_BYTES as u16);
     header.e_phentsize.set(LE, SEGMENT_HEADER_BYTES as u16);
@@ -166,7 +166,13 @@ fn file_header(segments: u16) -> FileHeader64<LE> {
     header
 }
 
-fn segment_header(kind: u32, flags: u32, offset: u64, bytes: u64, memory: &Range<u64>) -> ProgramHeader64<LE> {
+fn segment_header(
+    kind: ProgramType,
+    flags: ProgramFlags,
+    offset: u64,
+    bytes: u64,
+    memory: &Range<u64>,
+) -> ProgramHeader64<LE> {
     ProgramHeader64 {
         p_type: U32::new(LE, kind),
         p_flags: U32::new(LE, flags),
@@ -195,7 +201,7 @@ pub fn write(halt: &Halt, identity: &Identity, patches: &[Patch], file: &File) -
     }
     let notes = notes::of(halt, identity);
     let notes_at = HEADER_BYTES + count * SEGMENT_HEADER_BYTES;
-    let mut headers = vec![segment_header(elf::PT_NOTE, 0, notes_at, notes.len() as u64, &(0..0))];
+    let mut headers = vec![segment_header(elf::PT_NOTE, ProgramFlags(0), notes_at, notes.len() as u64, &(0..0))];
     let mut offset = (notes_at + notes.len() as u64).next_multiple_of(PAGE);
     for segment in &segments {
         let range = &segment.mapping.range;

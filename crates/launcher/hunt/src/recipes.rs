@@ -88,7 +88,7 @@ pub(crate) struct Run<'a> {
 
 impl Run<'_> {
     fn members(self) -> Vec<Member> {
-        Recording::open(self.trace).map(|it| process_tree::members(&it, self.trace)).unwrap_or_default()
+        Recording::open(self.trace).map_or_default(|it| process_tree::members(&it, self.trace))
     }
 
     fn replayer(self, runtime: &Runtime) -> Option<Replayer> {

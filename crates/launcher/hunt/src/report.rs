@@ -206,7 +206,7 @@ impl Report<'_> {
         let scene = self.scene(&visit.location);
         let subject = self.subject(&visit.location, scene.as_ref()).unwrap_or_else(|| "a thread".to_owned());
         let (site, goroutines) = scene.map(|scene| (scene.site, scene.goroutines)).unzip();
-        let place = site.as_ref().map(|site| format!(", in {}", frames::describe(&site.place))).unwrap_or_default();
+        let place = site.as_ref().map_or_default(|site| format!(", in {}", frames::describe(&site.place)));
         let mut lines = vec![format!("{opening}{subject} {deed}{place}")];
         if let Some(site) = &site {
             if let Some((line, text)) = site.place.line.zip(site.source.as_ref())

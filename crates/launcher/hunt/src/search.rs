@@ -64,7 +64,7 @@ pub fn hunt(options: &HuntOptions<'_>, on_passed: &mut dyn FnMut()) -> Result<(H
         Err(Stop::OutOfTime) => unreachable!("each step with a deadline deals with that"),
         Err(Stop::Error(error)) => return Err(error),
     };
-    hunt.summary.places = hunt.planner.aimer.map(|aimer| aimer.reach()).unwrap_or_default();
+    hunt.summary.places = hunt.planner.aimer.map_or_default(|aimer| aimer.reach());
     let knowledge = hunt.planner.knowledge;
     Ok((hunted, Summary { candidates: knowledge.candidate_count(), races: knowledge.seen, ..hunt.summary }))
 }

@@ -121,7 +121,7 @@ impl Runtime {
 
     pub(crate) fn running_on(&self, process: &Process<'_>, thread: &NativeThread) -> LogicalThread {
         let native = process.unwind(thread.registers, u64::MAX);
-        let calls = self.state_of(process, thread).map(|state| self.calls(process, state)).unwrap_or_default();
+        let calls = self.state_of(process, thread).map_or_default(|state| self.calls(process, state));
         let mut calls = calls.into_iter().peekable();
         let mut stack = Vec::new();
         for (index, mut frame) in process.image.frames(&native) {

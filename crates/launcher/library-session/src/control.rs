@@ -145,7 +145,7 @@ impl<'a> Control<'a> {
 
     pub(crate) fn progress(&self) -> Vec<Progress<'a>> {
         let slots = self.read(layout::slot_at(0)..layout::slot_at(self.tapes.len()));
-        let describe = |(index, (&tape, slot)): (usize, (&&'a Tape, &[u8]))| Progress {
+        let describe = |(index, (&tape, slot)): (usize, (&&'a Tape, &[u8; slot::BYTES]))| Progress {
             tape,
             index,
             done: word(slot, slot::DONE),
@@ -153,7 +153,7 @@ impl<'a> Control<'a> {
             is_waiting: word(slot, slot::WAITERS) != 0,
             ending: Ending::from_word(word(slot, slot::ENDING)),
         };
-        self.tapes.iter().zip(slots.chunks_exact(slot::BYTES)).enumerate().map(describe).collect()
+        self.tapes.iter().zip(slots.as_chunks::<{ slot::BYTES }>().0.iter()).enumerate().map(describe).collect()
     }
 
     /// The text in which the tape's thread or processor describes what it waits for.

@@ -121,7 +121,7 @@ fn attaching(
         held.to_forward();
         let divergence = reported(replay.trace, control)?.map(|divergence| divergence.headline);
         if has_ended || divergence.is_some() || held.termination_signal().is_some() {
-            let cause = divergence.map(|headline| format!(": {headline}")).unwrap_or_default();
+            let cause = divergence.map_or_default(|headline| format!(": {headline}"));
             let why = format!("the replay ended before {} started{cause}", replay.trace.describe(target));
             return Err(LibraryError::Refused { action: "debug", path: replay.trace.folder().to_owned(), why });
         }

@@ -92,7 +92,7 @@ pub(crate) fn reported(trace: &LibraryTrace, control: &Control<'_>) -> Result<Op
     if reported.failure != Failure::Diverged {
         return Err(LibraryError::Refused { action: "replay", path: trace.folder().to_owned(), why: reported.message });
     }
-    let owner = reported.tape.map(|tape| format!("{}: ", trace.describe(tape))).unwrap_or_default();
+    let owner = reported.tape.map_or_default(|tape| format!("{}: ", trace.describe(tape)));
     Ok(Some(Divergence { headline: owner + &reported.message, waits: Vec::new() }))
 }
 

@@ -170,7 +170,7 @@ pub fn linked(path: &Path, is_rank: bool) -> Linked {
         let is_shared = || {
             let (entries, link) = sections.dynamic(LittleEndian, &cache).ok()??;
             let strings = sections.strings(LittleEndian, &cache, link).ok()?;
-            let needed = entries.iter().filter(|entry| entry.tag32(LittleEndian) == Some(elf::DT_NEEDED));
+            let needed = entries.iter().filter(|entry| entry.tag(LittleEndian) == elf::DT_NEEDED);
             let mut names = needed.filter_map(|entry| strings.get(entry.val32(LittleEndian)?).ok());
             Some(names.any(|name| {
                 [&b"libmpi."[..], b"libmpi_", b"libmpich", b"libmpifort"].iter().any(|it| name.starts_with(it))

@@ -69,7 +69,7 @@ pub fn library_paths(loader: &Path, executable: &Path) -> BTreeSet<PathBuf> {
     let listing =
         Command::new(loader).arg("--list").arg(executable).stdin(Stdio::null()).stderr(Stdio::null()).output();
     let mut paths = BTreeSet::from([loader.to_owned()]);
-    for line in listing.map(|output| output.stdout).unwrap_or_default().split(|&b| b == b'\n') {
+    for line in listing.map_or_default(|output| output.stdout).split(|&b| b == b'\n') {
         paths.extend(listed_path(line));
     }
     paths
@@ -95,7 +95,7 @@ pub fn host() -> Host {
     let text = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let field = |name: &str| {
         let line = text.lines().find(|line| line.split(':').next().is_some_and(|key| key.trim() == name));
-        line.and_then(|line| line.split_once(':')).map(|(_, value)| value.trim().to_owned()).unwrap_or_default()
+        line.and_then(|line| line.split_once(':')).map_or_default(|(_, value)| value.trim().to_owned())
     };
     let mut features: Vec<String> = field("flags").split_ascii_whitespace().map(str::to_owned).collect();
     features.sort_unstable();

@@ -247,7 +247,8 @@ fn loader_of(path: &Path, head: &[u8]) -> Result<PathBuf, ProgramError> {
     if !head.starts_with(&elf::ELFMAG) {
         return Err(ProgramError::NoInterpreter { path: path.to_owned() });
     }
-    let sixty_four = head.get(4) == Some(&elf::ELFCLASS64) && head.get(18..20) == Some(&elf::EM_X86_64.to_le_bytes());
+    let sixty_four =
+        head.get(4) == Some(&elf::ELFCLASS64.0) && head.get(18..20) == Some(&elf::EM_X86_64.0.to_le_bytes());
     if !sixty_four {
         return Err(foreign("it is not a 64-bit x86 program; build it for x86-64"));
     }

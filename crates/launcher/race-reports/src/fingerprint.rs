@@ -30,7 +30,7 @@ pub fn of(race: &Race) -> String {
         RaceKind::ForeignUnlock => "foreign unlock",
         RaceKind::DestroyedLocked => "destroyed locked",
     };
-    let variable = race.object.variable().map(|name| format!("\n{name}")).unwrap_or_default();
+    let variable = race.object.variable().map_or_default(|name| format!("\n{name}"));
     format!("{:016x}", hash(format!("{kind}\n{}\n{}{variable}", sides[0], sides[1]).as_bytes()))
 }
 
@@ -40,7 +40,7 @@ fn side(stack: &[Frame]) -> String {
 }
 
 fn frame(frame: &Frame) -> String {
-    let module = frame.module.as_deref().map(base_name).unwrap_or_default();
+    let module = frame.module.as_deref().map_or_default(base_name);
     let function = frame.function.as_deref().unwrap_or_default();
     let place = match (frame.line, frame.declared, frame.function_offset) {
         (Some(line), Some(declared), _) => format!("line {}", i64::from(line) - i64::from(declared)),

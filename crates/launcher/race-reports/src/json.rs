@@ -164,7 +164,7 @@ impl<'a> AccessJson<'a> {
             before: access.before.as_ref().map(SyncJson::new),
             after: access.after.as_ref().map(SyncJson::new),
             created_by: known.and_then(|known| known.creator).map(|creator| thread(report, creator)),
-            created_at: known.map(|known| stack(&known.created)).unwrap_or_default(),
+            created_at: known.map_or_default(|known| stack(&known.created)),
         }
     }
 }

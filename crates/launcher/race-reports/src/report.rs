@@ -349,7 +349,7 @@ impl Race {
 
     /// Bytes from the first racing one to the last.
     pub fn size(&self) -> u64 {
-        u64::from(u64::BITS - self.bytes.leading_zeros())
+        u64::from(self.bytes.bit_width())
     }
 
     /// The total number of bytes on which these locations race.

@@ -165,7 +165,7 @@ impl Report {
         let name = self.thread(access.thread).map_or_else(|| format!("#{}", access.thread), |it| it.name.clone());
         let does = crate::text::verb(access.kind).trim_end_matches(" on");
         let label = self.thread(access.thread).map(|it| it.label.as_str()).filter(|label| !label.is_empty());
-        let label = label.map(|label| format!(" \"{label}\"")).unwrap_or_default();
+        let label = label.map_or_default(|label| format!(" \"{label}\""));
         format!("thread {name}{label} {does}")
     }
 }

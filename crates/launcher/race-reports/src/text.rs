@@ -123,7 +123,7 @@ impl Report {
         }
         page.blank()?;
         access::write_order(page, self, race)?;
-        let suppress = race.suppression.as_ref().map(|rule| format!("; to suppress it: {rule}")).unwrap_or_default();
+        let suppress = race.suppression.as_ref().map_or_default(|rule| format!("; to suppress it: {rule}"));
         page.hanging(2, 4, Paint::Dim, &format!("fingerprint {}{suppress}", race.fingerprint))
     }
 

@@ -27,7 +27,7 @@ fn races_of(image: &RawReport, process: u32) -> Vec<Race> {
         if frames.iter().all(frames::is_system) {
             frames = symbols.stack(stack);
         }
-        let place = frames::user_frame(&frames).map(frames::describe).unwrap_or_default();
+        let place = frames::user_frame(&frames).map_or_default(frames::describe);
         Some(Site { address: *stack.addresses.first()?, is_call: !stack.exact.contains(&0), place })
     };
     let race = |first: &RawStack, second: &RawStack| {

@@ -269,7 +269,7 @@ fn record_as(
     let outcome = outcome.map_err(RecordError::Wait)?;
     session.job.map_or(Ok(()), Err)?;
     let mut cut = session.cut;
-    let ending = session.hang_watch.map(hangs::HangWatch::finish).unwrap_or_default();
+    let ending = session.hang_watch.map_or_default(hangs::HangWatch::finish);
     let cut_off = closing::close(&shared, data, &mut cut);
     manifest.cut_off.clone_from(&cut_off);
     let choice = service.choice();
@@ -382,7 +382,7 @@ fn summary(shared: &ControlBlock, folder: &Path, outcome: Outcome, finished: io:
 /// Returns the plain accesses to order: those from the `--learn` lists plus the DWARF-declared ones.
 fn ordered(options: &RecordOptions<'_>, declared: Option<&Declared>) -> OrderedAccesses {
     let mut accesses = options.accesses.clone();
-    let files = declared.map(|declared| declared.in_program(options.program)).unwrap_or_default();
+    let files = declared.map_or_default(|declared| declared.in_program(options.program));
     accesses.declare(files.into_iter().map(|file| (file.key, file.offsets)));
     accesses
 }

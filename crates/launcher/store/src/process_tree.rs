@@ -137,7 +137,7 @@ pub fn cut_off(recording: &Recording, folder: &Path) -> Vec<CutOff> {
     let open = recording.processes().filter(|process| is_open(process) && Some(process.pid) != first);
     let open: Vec<&Process> = open.filter(|process| outcome(recording, process).is_none()).collect();
     let members = if open.is_empty() { Vec::new() } else { members(recording, folder) };
-    let name = |index: u32| members.iter().find(|member| member.index == index).map(Member::name).unwrap_or_default();
+    let name = |index: u32| members.iter().find(|member| member.index == index).map_or_default(Member::name);
     open.into_iter().map(|process| CutOff { pid: process.pid, name: name(process.index) }).collect()
 }
 

@@ -122,7 +122,7 @@ impl Row {
 
     /// Places the step at the first frame of `stack`.
     pub fn move_to(&mut self, stack: Vec<Frame>) {
-        self.place = stack.first().map(Place::of).unwrap_or_default();
+        self.place = stack.first().map_or_default(Place::of);
         self.stack = stack;
     }
 

@@ -142,7 +142,7 @@ pub(crate) fn links(past: &mut Past<'_>, thread: u32, time: Range<Moment>) -> Re
         let histories = histories(past, &descriptors, stop.at)?;
         let closed = histories.iter().position(|it| it.closed.is_some()).filter(|_| call.result == BAD_DESCRIPTOR);
         let (descriptor, history) = (descriptors[closed.unwrap_or(0)], &histories[closed.unwrap_or(0)]);
-        let path = history.path.as_ref().map(|path| format!(" ({path})")).unwrap_or_default();
+        let path = history.path.as_ref().map_or_default(|path| format!(" ({path})"));
         object = Some(format!("descriptor {descriptor}{path}"));
         if let Some(stop) = closed.and(history.closed) {
             close = Some(link_at(past, Action::Closed, stop, descriptor.cast_unsigned().into())?);

@@ -235,7 +235,7 @@ fn sentence(site: &Site, what: &str) -> String {
         Some(rank) => format!("rank {rank}, {}", site.logical_thread),
         None => site.logical_thread.clone(),
     };
-    let inside = callees(site).next().map(|it| format!("in {}, called ", frames::describe(it))).unwrap_or_default();
+    let inside = callees(site).next().map_or_default(|it| format!("in {}, called ", frames::describe(it)));
     format!("{who} {what} {inside}at {}{locks}  [{}]", frames::describe(&site.place), site.position)
 }
 

@@ -151,7 +151,7 @@ impl Tables {
         let new = u64::from(mnemonic) << COUNT_BITS;
         let is_mine = |entry: u64| entry == 0 || entry >> COUNT_BITS == u64::from(mnemonic);
         for slot in &self.unknown {
-            let counted = slot.fetch_update(Relaxed, Relaxed, |entry| {
+            let counted = slot.try_update(Relaxed, Relaxed, |entry| {
                 is_mine(entry).then(|| if entry == 0 { new + 1 } else { entry + 1 })
             });
             if counted.is_ok() {

@@ -74,7 +74,7 @@ pub(crate) fn get() -> Option<&'static Atomics> {
 /// Starts to follow atomics, if the launcher asks for it. Returns false if there is not enough memory.
 pub(crate) fn begin() -> bool {
     let input = read_input(WATCH);
-    let records = |tag| input.chunks_exact(word::COUNT).filter(move |record| record[0] == tag);
+    let records = |tag| input.as_chunks::<{ word::COUNT }>().0.iter().filter(move |record| record[0] == tag);
     let Some(request) = records(word::FOLLOW_ATOMICS).next() else { return true };
     let size = VariableMap::size(BITMAP_BYTES);
     let Some(start) = dbi::map(size) else { return false };

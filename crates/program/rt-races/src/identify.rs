@@ -200,7 +200,7 @@ impl IdentifyPass {
     }
 
     fn watch(&mut self) {
-        for record in read_input(WATCH).chunks_exact(word::COUNT) {
+        for record in read_input(WATCH).as_chunks::<{ word::COUNT }>().0 {
             match *record {
                 [word::RACING, line, bytes] => {
                     self.detail.watch(line, bytes, 0);
@@ -228,9 +228,10 @@ impl IdentifyPass {
     /// The lines to watch, each with its byte mask, in address order.
     pub(super) fn lines() -> BTreeMap<u64, u64> {
         let mut lines = BTreeMap::new();
-        let is_line =
-            |record: &&[u64]| record[0] == word::RACING || record[0] == word::VARIABLE && atomics::get().is_none();
-        for record in read_input(WATCH).chunks_exact(word::COUNT).filter(is_line) {
+        let is_line = |record: &&[u64; word::COUNT]| {
+            record[0] == word::RACING || record[0] == word::VARIABLE && atomics::get().is_none()
+        };
+        for record in read_input(WATCH).as_chunks::<{ word::COUNT }>().0.iter().filter(is_line) {
             *lines.entry(record[1]).or_default() |= record[2];
         }
         lines
@@ -239,7 +240,7 @@ impl IdentifyPass {
     /// The instructions whose executions are counted. Unused entries are 0.
     pub(super) fn counted() -> [u64; 2] {
         let input = read_input(WATCH);
-        let mut counted = input.chunks_exact(word::COUNT).filter(|record| record[0] == word::COUNTED);
+        let mut counted = input.as_chunks::<{ word::COUNT }>().0.iter().filter(|record| record[0] == word::COUNTED);
         [0; 2].map(|none| counted.next().map_or(none, |record| record[1]))
     }
 

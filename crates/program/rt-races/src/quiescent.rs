@@ -128,7 +128,7 @@ impl Quiescence {
             SEVERAL => None,
             one => (one != me).then_some(SEVERAL),
         };
-        let _ = self.freer.fetch_update(Relaxed, Relaxed, next);
+        let _ = self.freer.try_update(Relaxed, Relaxed, next);
     }
 
     /// Resets the state in a fork child, which has no pool.

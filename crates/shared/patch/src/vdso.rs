@@ -153,8 +153,9 @@ mod tests {
 
     fn image() -> Vdso {
         let bytes = std::fs::read("/proc/self/auxv").unwrap();
-        let words: Vec<usize> = bytes.chunks_exact(8).map(|w| usize::from_le_bytes(w.try_into().unwrap())).collect();
-        let entry = words.chunks_exact(2).find(|entry| entry[0] == AT_SYSINFO_EHDR).expect("the kernel maps a vDSO");
+        let words: Vec<usize> = bytes.as_chunks::<8>().0.iter().map(|&w| usize::from_le_bytes(w)).collect();
+        let entry =
+            words.as_chunks::<2>().0.iter().find(|entry| entry[0] == AT_SYSINFO_EHDR).expect("the kernel maps a vDSO");
         // SAFETY: the address is the value of `AT_SYSINFO_EHDR`.
         unsafe { Vdso::at(entry[1]) }
     }

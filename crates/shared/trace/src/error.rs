@@ -17,7 +17,7 @@ pub struct ReadError {
 }
 
 fn at_offset(offset: Option<u64>) -> String {
-    offset.map(|at| format!(" at byte {at}")).unwrap_or_default()
+    offset.map_or_default(|at| format!(" at byte {at}"))
 }
 
 /// What is wrong with a file of a trace.

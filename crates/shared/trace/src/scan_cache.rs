@@ -129,7 +129,7 @@ impl ScanTable {
         }
         let grown =
             |taken: u32| Some(taken as usize + count).filter(|&end| end <= SCAN_CACHE_WORDS).map(|end| end as u32);
-        let start = self.taken.fetch_update(Relaxed, Relaxed, grown).ok()?;
+        let start = self.taken.try_update(Relaxed, Relaxed, grown).ok()?;
         Some((start as usize, count))
     }
 

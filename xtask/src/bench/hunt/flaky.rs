@@ -164,7 +164,7 @@ impl Row {
     fn line(&self) -> String {
         let Case { name, report, language, .. } = self.case;
         let [looped, hunted] = [&self.looped, &self.hunted].map(|side| side.cells(&self.reported));
-        let verdict = self.shown.as_ref().map(verdict).unwrap_or_default();
+        let verdict = self.shown.as_ref().map_or_default(verdict);
         format!("| [{name}]({report}) | {language} | {} | {looped} | {hunted} | {verdict} |\n", self.jobs)
     }
 

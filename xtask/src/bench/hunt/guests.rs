@@ -35,7 +35,7 @@ pub(super) fn build(paths: &Paths, guest: &str, level: u32, object: Option<&str>
         Some("cpp") => ("c++ -pthread -O", ""),
         _ => ("cc -pthread -O", ""),
     };
-    let object = object.map(|object| format!("{link}{object}")).unwrap_or_default();
+    let object = object.map_or_default(|object| format!("{link}{object}"));
     shell(paths, &format!(r#"{compiler}{level} -g -o a.out "$0"/guests/{guest} {object}"#))
 }
 

@@ -122,7 +122,7 @@ pub(super) fn failures(rows: &[Row]) -> String {
 
 fn level(series: &Series) -> String {
     match series {
-        Ok(runs) => runs.first().map(|run| run.level.clone()).unwrap_or_default(),
+        Ok(runs) => runs.first().map_or_default(|run| run.level.clone()),
         Err(fault) => format!("**{}**", fault.kind),
     }
 }

@@ -133,8 +133,7 @@ fn show_failure(found: &Found, locks: Option<&Report>, options: &HuntArgs) -> Ru
     // Only relive's heap poisons, and no process at the syscall level has that.
     let has_own_heap = || open(&found.trace).ok().is_none_or(|it| detector::has_analysable_process(it.recording()));
     let poisoned = if found.chaos.poisons && has_own_heap() { ", freed memory poisoned" } else { "" };
-    let slowed =
-        found.chaos.clock_divisor.map(|divisor| format!(", clocks {divisor} times slower")).unwrap_or_default();
+    let slowed = found.chaos.clock_divisor.map_or_default(|divisor| format!(", clocks {divisor} times slower"));
     message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy}{poisoned}{slowed})"));
     if !found.made.is_empty() && !options.why {
         let changes = describe_all(&found.made);

@@ -20,7 +20,7 @@ const DETAILS_MAX: usize = 4;
 /// Prints `report`, which a replay by `replayer` has produced.
 pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs) {
     let manifest = &replayer.recording().manifest;
-    let rank = manifest.mpi.as_ref().map(|rank| format!("rank {}, ", rank.rank)).unwrap_or_default();
+    let rank = manifest.mpi.as_ref().map_or_default(|rank| format!("rank {}, ", rank.rank));
     let (folder, headline) = (replayer.folder().display(), &report.headline);
     if report.likely.is_empty() {
         return message::say(format_args!("replay {folder}: {rank}{headline}"));

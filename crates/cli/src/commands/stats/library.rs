@@ -29,7 +29,7 @@ fn gather(trace: &LibraryTrace) -> Stats {
     let part_of = |tape: &Tape| trace.parts().iter().find(|part| part_id(&part.name) == tape.header.part);
     let processes = trace.of_kind(Kind::Process).map(|tape| ProcessStats {
         process: trace.process_number(tape),
-        part: part_of(tape).map(|part| part.name.clone()).unwrap_or_default(),
+        part: part_of(tape).map_or_default(|part| part.name.clone()),
         status: tape.header.ending.to_string(),
         command: command_of(tape),
     });

@@ -195,7 +195,7 @@ impl Scratch {
         let (mut undecided, mut seen) = (BTreeSet::new(), SharedAccesses::default());
         let (mut begun, mut ended) = (BTreeSet::new(), BTreeSet::new());
         for (process, words) in take_result_files(&self.0, FOUND)?.into_iter().enumerate() {
-            for record in words.chunks_exact(word::COUNT) {
+            for record in words.as_chunks::<{ word::COUNT }>().0 {
                 match *record {
                     [word::RACING, line, bytes] => *lines.racing.entry(line).or_default() |= bytes,
                     [word::VARIABLE, line, bytes] => _ = lines.variables.insert((line, bytes)),
@@ -214,7 +214,6 @@ impl Scratch {
                     [word::ENDED, process, _] => _ = ended.insert(process),
                     [what, first, second] if segments::add(&mut segments, what, [first, second]) => {}
                     [what, which, count] => *missed.entry(describe_unobserved(what, which)).or_default() += count,
-                    _ => {}
                 }
             }
         }

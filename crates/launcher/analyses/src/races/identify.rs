@@ -103,7 +103,7 @@ impl Detector {
         if self.is_learning || matches!(last.last.ending, Ending::Interrupted(_)) {
             return None;
         }
-        let asked = task.folder.1.get().map(QueryServer::lacking).unwrap_or_default();
+        let asked = task.folder.1.get().map_or_default(QueryServer::lacking);
         let pairs = last.report.undecided.iter().map(|pair| &pair.lacking);
         let causes: Vec<&Lacking> = last.weakened.values().chain(pairs).chain(&asked).collect();
         let [own, of_system] = [false, true].map(|which| causes.iter().find(|it| it.is_of_system == which));

@@ -108,7 +108,7 @@ type ElfSymbol<'a, 'b> = ElfSymbol64<'a, 'b, LittleEndian>;
 /// Analyses the ELF file at `path`, whose contents are `bytes`.
 pub(super) fn read(path: &Path, bytes: &[u8], role: Role) -> object::Result<Module> {
     let elf = ElfBytes::parse(bytes)?;
-    let origin = path.parent().map(|folder| folder.to_string_lossy().into_owned()).unwrap_or_default();
+    let origin = path.parent().map_or_default(|folder| folder.to_string_lossy().into_owned());
     let dynamic = Dynamic::read(&elf, bytes, &origin)?;
     let is_runtime = matches!(role, Role::Glibc | Role::Cxx);
     let table = |wanted: &dyn Fn(&ElfSymbol<'_, '_>) -> bool| {
@@ -150,7 +150,7 @@ impl Dynamic {
         let Some((entries, link)) = elf.elf_section_table().dynamic(endian, bytes)? else { return Ok(dynamic) };
         let strings = elf.elf_section_table().strings(endian, bytes, link)?;
         for entry in entries {
-            let tag = entry.tag32(endian).unwrap_or(elf::DT_NULL);
+            let tag = entry.tag(endian);
             if !matches!(tag, elf::DT_NEEDED | elf::DT_RPATH | elf::DT_RUNPATH) {
                 continue;
             }
@@ -196,9 +196,8 @@ fn language(elf: &ElfBytes<'_>) -> Option<Language> {
 
 /// Counts the byte sequences that look like nondeterministic instructions but cannot be confirmed to be code.
 fn unsure(elf: &ElfBytes<'_>, bytes: &[u8]) -> u32 {
-    const EXECUTABLE: u32 = 1;
     let mut known = CodeAnalysis::in_bytes(bytes);
-    let executable = |segment: &_| matches!(ObjectSegment::flags(segment), SegmentFlags::Elf { p_flags } if p_flags & EXECUTABLE != 0);
+    let executable = |segment: &_| matches!(ObjectSegment::flags(segment), SegmentFlags::Elf { p_flags, .. } if p_flags.contains(elf::PF_X));
     let ranges = elf.segments().filter(executable).map(|segment| segment.file_range());
     let codes =
         ranges.filter_map(|(at, length)| Some((at as usize, bytes.get(at as usize..)?.get(..length as usize)?)));

@@ -104,7 +104,7 @@ pub struct Declared {
 impl Declared {
     /// Uses the runtime's folder for the cache.
     pub fn of(runtime: &Runtime) -> Self {
-        let folder = runtime.library.parent().map(Path::to_owned).unwrap_or_default();
+        let folder = runtime.library.parent().map_or_default(Path::to_owned);
         Self { folder, own: vec![runtime.library.clone(), runtime.starter.clone()], loaded: Arc::default() }
     }
 

@@ -111,7 +111,7 @@ impl AccessLists {
     pub fn of(runtime: &Runtime, file: Option<&Path>) -> Self {
         match file {
             Some(file) => Self::File(file.to_owned()),
-            None => Self::Cache(runtime.library.parent().map(Path::to_owned).unwrap_or_default()),
+            None => Self::Cache(runtime.library.parent().map_or_default(Path::to_owned)),
         }
     }
 

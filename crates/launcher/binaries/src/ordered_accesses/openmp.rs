@@ -9,7 +9,7 @@ mod constructs;
 use constructs::Moves;
 pub(super) use constructs::{Constructs, is_fortran};
 use iced_x86::{Decoder, DecoderOptions, FlowControl, Instruction, InstructionInfoFactory, OpAccess, Register};
-use object::{Object, ObjectSegment, ObjectSymbol, SymbolKind};
+use object::{Import, Object, ObjectSegment, ObjectSymbol, SymbolKind};
 use relive_debuginfo::names::{DebugInfo, ElfBytes};
 use relive_trace::accesses::key;
 use relive_trace::control::rank::unseen;
@@ -40,7 +40,7 @@ impl AtomicMoves {
         let (mut sources, mut offsets) = (Constructs::new(built), BTreeSet::new());
         let mut regions = binary.regions();
         let mut has_constructs = false;
-        let tables = DebugInfo::open(path, &[]).map(|debug| debug.line_tables()).unwrap_or_default();
+        let tables = DebugInfo::open(path, &[]).map_or_default(|debug| debug.line_tables());
         for table in &tables {
             for row in &table.rows {
                 regions.remove(&row.code.start);
@@ -52,9 +52,10 @@ impl AtomicMoves {
                 }
             }
         }
+        let is_wide_move = |it: Import<'_>| it.name().into_name().is_some_and(|name| WIDE_MOVES.contains(&name));
         let unseen = if tables.is_empty() || !regions.is_empty() {
             unseen::NO_LINES
-        } else if has_constructs && binary.file.imports().ok()?.iter().any(|it| WIDE_MOVES.contains(&it.name())) {
+        } else if has_constructs && binary.file.imports().ok()?.flatten().any(is_wide_move) {
             unseen::NOT_PATCHED
         } else {
             sources.unseen()

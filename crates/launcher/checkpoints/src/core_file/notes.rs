@@ -4,7 +4,7 @@
 use super::{Identity, PAGE, vectors};
 use crate::halt::Halt;
 use crate::threads::{RIP, Thread};
-use object::elf::{NT_AUXV, NT_FILE, NT_FPREGSET, NT_PRPSINFO, NT_PRSTATUS, NT_SIGINFO, NT_X86_XSTATE};
+use object::elf::{NT_AUXV, NT_FILE, NT_FPREGSET, NT_PRPSINFO, NT_PRSTATUS, NT_SIGINFO, NT_X86_XSTATE, NoteType};
 
 fn put(bytes: &mut [u8], offset: usize, part: &[u8]) {
     bytes[offset..][..part.len()].copy_from_slice(part);
@@ -64,9 +64,9 @@ fn signal(halt: &Halt) -> Option<Vec<u8>> {
 
 pub(super) fn of(halt: &Halt, identity: &Identity) -> Vec<u8> {
     let mut all = Vec::new();
-    let mut add = |kind: u32, contents: Vec<u8>| {
+    let mut add = |kind: NoteType, contents: Vec<u8>| {
         let (name, length) = if kind == NT_X86_XSTATE { (b"LINUX\0\0\0", 6) } else { (b"CORE\0\0\0\0", 5) };
-        all.extend([length, contents.len() as u32, kind].into_iter().flat_map(u32::to_le_bytes));
+        all.extend([length, contents.len() as u32, kind.0].into_iter().flat_map(u32::to_le_bytes));
         all.extend(name.iter().chain(&contents));
         all.resize(all.len().next_multiple_of(4), 0);
     };

@@ -28,7 +28,7 @@ const PACKAGE_STORES: [&str; 10] = [
 
 /// Whether the frame's module is the C or C++ library, or the dynamic loader.
 pub fn is_system_module(frame: &Frame) -> bool {
-    let name = frame.module.as_deref().map(base_name).unwrap_or_default();
+    let name = frame.module.as_deref().map_or_default(base_name);
     SYSTEM_MODULES.iter().any(|system| name.starts_with(system))
 }
 

@@ -163,9 +163,9 @@ struct Segment {
 
 fn segments(file: &Elf<'_>) -> Vec<Segment> {
     let segments = file.segments().filter_map(|segment| {
-        let SegmentFlags::Elf { p_flags } = segment.flags() else { return None };
+        let SegmentFlags::Elf { p_flags, .. } = segment.flags() else { return None };
         let memory = segment.address()..segment.address().checked_add(segment.size())?;
-        Some(Segment { memory, offset: segment.file_range().0, code: p_flags & object::elf::PF_X != 0 })
+        Some(Segment { memory, offset: segment.file_range().0, code: p_flags.contains(object::elf::PF_X) })
     });
     segments.collect()
 }
@@ -216,7 +216,8 @@ mod tests {
         let path = std::env::current_exe().expect("a path");
         let file = path.to_str().expect("a path of letters").to_owned();
         let (code, end) = elf::with_elf(&path, |elf| {
-            let is_code = |flags| matches!(flags, SegmentFlags::Elf { p_flags } if p_flags & object::elf::PF_X != 0);
+            let is_code =
+                |flags| matches!(flags, SegmentFlags::Elf { p_flags, .. } if p_flags.contains(object::elf::PF_X));
             let code = elf.segments().find(|it| is_code(it.flags())).expect("code");
             let end = elf.segments().map(|it| it.address() + it.size()).max().expect("segments");
             ((code.address(), code.size(), code.file_range().0), end)

@@ -247,7 +247,7 @@ impl<'a, S: UnwindSection<Slice<'a>>> Rules<'_, S, Slice<'a>> {
             RegisterRule::Expression(expression) => at(self.evaluate(expression, Some(cfa))?),
             RegisterRule::ValExpression(expression) => is(self.evaluate(expression, Some(cfa))),
             RegisterRule::Constant(value) => is(Some(*value)),
-            _ => return None,
+            RegisterRule::Undefined | RegisterRule::Architectural => return None,
         })
     }
 
@@ -267,7 +267,7 @@ impl<'a, S: UnwindSection<Slice<'a>>> Rules<'_, S, Slice<'a>> {
             }
             let held = matches!(row.cfa(), CfaRule::RegisterAndOffset { register: Register(Registers::RSP), offset: size }
                 if size.checked_add(offset).is_some_and(|above| above >= 0));
-            if held && row.register(Register(number)) == *rule {
+            if held && row.register(Register(number)).as_ref() == Some(rule) {
                 return true;
             }
         }

@@ -132,10 +132,9 @@ fn with_imports<'a>(entries: &Entries<'a>, unit: usize) -> Vec<Entry<'a>> {
 
 fn atomic_names_in<'a>(entries: &Entries<'a>, root: &Entry<'a>) -> Vec<AtomicName> {
     let mut cursor = root.unit.entries();
-    let mut depth = 0;
     let mut names = Vec::new();
-    while let Ok(Some((step, found))) = cursor.next_dfs() {
-        depth += step;
+    while let Ok(Some(found)) = cursor.next_dfs() {
+        let depth = found.depth();
         let entry = root.sibling(found.offset());
         let is_named = matches!(
             found.tag(),
@@ -187,7 +186,7 @@ fn line_table(entries: &Entries<'_>, offset: usize) -> Option<LineTable> {
         }
     }
     let header = program.header();
-    let folder = unit.comp_dir.map(|folder| folder.to_string_lossy().into_owned()).unwrap_or_default();
+    let folder = unit.comp_dir.map_or_default(|folder| folder.to_string_lossy().into_owned());
     let paths = header.file_names().iter().map(|file| units::path_of(unit, header, file, &folder).unwrap_or_default());
     let files: Vec<PathBuf> = paths.map(PathBuf::from).collect();
     rows.retain(|row| row.file < files.len());

@@ -10,10 +10,9 @@ pub(super) type Definitions = HashMap<usize, usize>;
 /// Calls `visit` with each structure, class and union of the unit, and its qualified name.
 fn each_class<'a>(entries: &Entries<'a>, root: &Entry<'a>, visit: &mut dyn FnMut(&Entry<'a>, &str)) {
     let mut cursor = root.unit.entries();
-    let mut depth = 0;
     let mut scopes: Vec<(isize, String)> = Vec::new();
-    while let Ok(Some((step, found))) = cursor.next_dfs() {
-        depth += step;
+    while let Ok(Some(found)) = cursor.next_dfs() {
+        let depth = found.depth();
         while scopes.pop_if(|(outer, _)| *outer >= depth).is_some() {}
         let is_class =
             matches!(found.tag(), gimli::DW_TAG_structure_type | gimli::DW_TAG_class_type | gimli::DW_TAG_union_type);

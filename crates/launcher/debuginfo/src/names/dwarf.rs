@@ -52,14 +52,11 @@ impl Debug {
 
     /// A view of the entries.
     pub(super) fn entries(&self) -> Entries<'_> {
-        let own = || match &self.supplement {
-            Some(supplement) => self.sections.borrow_with_sup(supplement, Section::slice),
-            None => self.sections.borrow(Section::slice),
-        };
+        let own = self.sections.borrow_with_sup(self.supplement.as_ref(), Section::slice);
         let supplement =
             self.supplement.as_ref().map(|it| File::new(it.borrow(Section::slice), Some(it), Kind::Supplement));
         Entries {
-            own: Rc::new(File::new(own(), Some(&self.sections), Kind::Own)),
+            own: Rc::new(File::new(own, Some(&self.sections), Kind::Own)),
             supplement: supplement.map(Rc::new),
             splits: &self.splits,
             units: RefCell::default(),
@@ -100,12 +97,17 @@ pub(super) struct Entry<'a> {
 
 impl<'a> Entry<'a> {
     pub(super) fn tag(&self) -> Option<DwTag> {
-        Some(self.unit.entry(self.offset).ok()?.tag())
+        Some(self.unit.entries_raw(Some(self.offset)).ok()?.read_abbreviation().ok()??.tag())
     }
 
     /// An attribute of the entry itself.
     pub(super) fn value(&self, name: DwAt) -> Option<AttributeValue<Slice<'a>>> {
-        self.unit.entry(self.offset).ok()?.attr_value(name).ok()?
+        // `Unit::entry` would allocate, and parse every attribute.
+        let mut raw = self.unit.entries_raw(Some(self.offset)).ok()?;
+        let attributes = raw.read_abbreviation().ok()??.attributes();
+        let index = attributes.iter().position(|attribute| attribute.name() == name)?;
+        raw.skip_attributes(&attributes[..index]).ok()?;
+        Some(raw.read_attribute(attributes[index]).ok()?.value())
     }
 
     /// The value of a constant, non-negative attribute.
@@ -118,9 +120,8 @@ impl<'a> Entry<'a> {
 
     /// The language of the entry's unit.
     pub(super) fn language(&self) -> Option<gimli::DwLang> {
-        let mut cursor = self.unit.entries();
-        let (_, root) = cursor.next_dfs().ok()??;
-        let AttributeValue::Language(language) = root.attr_value(gimli::DW_AT_language).ok()?? else { return None };
+        let root = self.sibling(self.unit.header.root_offset());
+        let AttributeValue::Language(language) = root.value(gimli::DW_AT_language)? else { return None };
         Some(language)
     }
 
@@ -135,7 +136,7 @@ impl<'a> Entry<'a> {
 
     /// The entry's offset in its module, or in the supplementary file.
     pub(super) fn section_offset(&self) -> Option<usize> {
-        self.file.offset(self.unit.header.offset()).checked_add(self.offset.0)
+        self.file.start_of(&self.unit.header).checked_add(self.offset.0)
     }
 
     /// Its unit, with the sections to which that refers.
@@ -151,7 +152,7 @@ impl<'a> Entry<'a> {
     }
 
     fn root_of(file: &Rc<File<'a>>, unit: Rc<Unit<Slice<'a>>>) -> Option<Self> {
-        let offset = unit.entries().next_dfs().ok()??.1.offset();
+        let offset = unit.entries().next_dfs().ok()??.offset();
         Some(Self { file: Rc::clone(file), unit, offset })
     }
 
@@ -218,7 +219,7 @@ impl<'a> Entries<'a> {
     /// The `.debug_info` offsets of the module's compilation units.
     pub(super) fn unit_starts(&self) -> Vec<usize> {
         let units = self.own.headers().iter().filter(|header| !files::is_of_type(header));
-        units.map(|header| self.own.offset(header.offset())).collect()
+        units.map(|header| self.own.start_of(header)).collect()
     }
 
     /// The root entries of the module's compilation units and type units.
@@ -248,7 +249,7 @@ impl<'a> Entries<'a> {
     /// The unit of `file` with this index.
     fn unit(&self, file: &File<'a>, index: usize) -> Option<Rc<Unit<Slice<'a>>>> {
         let header = *file.headers().get(index)?;
-        let key = (file.kind == Kind::Supplement, file.offset(header.offset()));
+        let key = (file.kind == Kind::Supplement, file.start_of(&header));
         if let Some(unit) = self.units.borrow().get(&key) {
             return Some(Rc::clone(unit));
         }
@@ -268,7 +269,7 @@ impl<'a> Entries<'a> {
             unit.line_program.clone_from(&skeleton.line_program);
             unit.comp_dir = skeleton.comp_dir.or(unit.comp_dir);
             let unit = Rc::new(unit);
-            self.units.borrow_mut().insert((false, file.offset(header.offset())), Rc::clone(&unit));
+            self.units.borrow_mut().insert((false, file.start_of(&header)), Rc::clone(&unit));
             Entry::root_of(&file, unit)
         };
         self.split_roots.borrow_mut().entry(index).or_insert_with(read).clone()
@@ -309,7 +310,7 @@ impl<'a> Entries<'a> {
     pub(super) fn reference(&self, entry: &Entry<'a>, name: DwAt) -> Option<Entry<'a>> {
         let found = match entry.value(name)? {
             AttributeValue::UnitRef(offset) => entry.sibling(offset),
-            AttributeValue::DebugInfoRef(offset) => self.in_file(&entry.file, entry.file.offset(offset.into()))?,
+            AttributeValue::DebugInfoRef(offset) => self.in_file(&entry.file, entry.file.offset(offset))?,
             AttributeValue::DebugInfoRefSup(offset) => self.at_section_offset(true, offset.0)?,
             AttributeValue::DebugTypesRef(signature) => {
                 return self.in_file(&entry.file, entry.file.type_named(signature)?);
@@ -327,7 +328,7 @@ impl<'a> Entries<'a> {
 
     fn in_file(&self, file: &Rc<File<'a>>, offset: usize) -> Option<Entry<'a>> {
         let unit = self.unit(file, file.index_of(offset)?)?;
-        let offset = UnitOffset(offset - file.offset(unit.header.offset()));
+        let offset = UnitOffset(offset - file.start_of(&unit.header));
         (offset.0 < unit.header.length_including_self()).then(|| Entry { file: Rc::clone(file), unit, offset })
     }
 
@@ -359,14 +360,14 @@ impl<'a> Entries<'a> {
         let Some(mut entry) = self.root(start) else { return };
         let unit = Rc::clone(&entry.unit);
         let mut cursor = unit.entries();
-        while let Ok(Some((_, found))) = cursor.next_dfs() {
+        while let Ok(Some(found)) = cursor.next_dfs() {
             let inlined = found.tag() == gimli::DW_TAG_inlined_subroutine;
             if !inlined && found.tag() != gimli::DW_TAG_subprogram {
                 continue;
             }
             let origin = match found.attr_value(gimli::DW_AT_abstract_origin) {
-                Ok(Some(AttributeValue::UnitRef(offset))) => entry.sibling(offset).section_offset(),
-                Ok(Some(AttributeValue::DebugInfoRef(offset))) => Some(entry.file.offset(offset.into())),
+                Some(AttributeValue::UnitRef(offset)) => entry.sibling(offset).section_offset(),
+                Some(AttributeValue::DebugInfoRef(offset)) => Some(entry.file.offset(offset)),
                 _ => None,
             };
             entry.offset = found.offset();

@@ -4,11 +4,10 @@
 use super::dwarf::Debug;
 use crate::go::GoTables;
 use object::read::elf::{ElfFile64, ProgramHeader};
-use object::{LittleEndian, Object, ObjectSection, ObjectSymbol, ReadCache, StringTable, SymbolKind};
+use object::{LittleEndian, Object, ObjectSection, ObjectSymbol, ReadCache, SymbolKind};
 use std::borrow::Cow;
 use std::fmt::Write;
 use std::fs::File;
-use std::iter::repeat;
 use std::path::{Path, PathBuf};
 
 /// An ELF file in memory. `object::File` would compile the readers of all other formats into each crate that uses it.
@@ -178,18 +177,10 @@ pub(super) struct Symbols {
 
 pub(super) fn symbols(elf: &Elf<'_>) -> Symbols {
     let mut symbols = Symbols { has_symtab: elf.symbols().next().is_some(), ..Symbols::default() };
-    // `name()` would make two system calls for each symbol.
-    let [full, dynamic] = [elf.elf_symbol_table(), elf.elf_dynamic_symbol_table()].map(|table| {
-        let bytes = elf.section_by_index(table.string_section()).and_then(|section| section.data()).unwrap_or_default();
-        repeat(StringTable::new(bytes, 0, bytes.len() as u64))
-    });
-    let all = elf.symbols().zip(full).chain(elf.dynamic_symbols().zip(dynamic));
+    let all = elf.symbols().chain(elf.dynamic_symbols());
     // The `object` crate does not count TLS symbols as definitions.
-    for (symbol, names) in
-        all.filter(|(one, _)| one.is_definition() || one.kind() == SymbolKind::Tls && !one.is_undefined())
-    {
-        let name = names.get(symbol.elf_symbol().st_name.get(elf.endian())).unwrap_or_default();
-        let Some(name) = str::from_utf8(name).ok().filter(|name| !name.is_empty()) else { continue };
+    for symbol in all.filter(|one| one.is_definition() || one.kind() == SymbolKind::Tls && !one.is_undefined()) {
+        let Some(name) = symbol.name().ok().filter(|name| !name.is_empty()) else { continue };
         let name = name.split('@').next().unwrap_or(name).to_owned();
         let found = Symbol { address: symbol.address(), size: symbol.size(), name };
         match symbol.kind() {
@@ -248,7 +239,7 @@ pub fn hex(bytes: &[u8]) -> String {
 /// A section's decompressed bytes; empty if the file lacks the section.
 pub(crate) fn section(elf: &Elf<'_>, name: &str) -> Vec<u8> {
     let data = elf.section_by_name(name).and_then(|section| section.uncompressed_data().ok());
-    data.map(Cow::into_owned).unwrap_or_default()
+    data.map_or_default(Cow::into_owned)
 }
 
 /// Parses the ELF file at `path` and passes it to `read`; `None` if that fails.

@@ -68,11 +68,10 @@ struct Search<'e, 'a> {
 impl<'a> Search<'_, 'a> {
     fn in_unit(&mut self, start: usize) -> Option<String> {
         let root = self.entries.root(start)?;
-        let (mut marks, mut function, mut depth) = (HashMap::new(), Function::default(), 0);
+        let (mut marks, mut function) = (HashMap::new(), Function::default());
         let mut cursor = root.unit.entries();
-        while let Ok(Some((deeper, found))) = cursor.next_dfs() {
-            let tag = found.tag();
-            depth += deeper;
+        while let Ok(Some(found)) = cursor.next_dfs() {
+            let (tag, depth) = (found.tag(), found.depth());
             if tag == gimli::DW_TAG_subprogram {
                 function = Function { depth, ..Function::default() };
             }

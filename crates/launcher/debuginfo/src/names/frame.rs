@@ -1,6 +1,7 @@
 //! A frame of a stack, and the frames that the tables of a file give for one address.
 
 use super::elf::Image;
+use gimli::{ReaderOffset, UnitOffset};
 use std::borrow::Cow;
 
 /// One frame of a stack; an inlined function has one of its own.
@@ -49,7 +50,8 @@ pub(super) fn from_dwarf(image: &Image, base: &Frame, declarations: Declarations
     while let Ok(Some(frame)) = found.next() {
         let function = frame.function.and_then(|name| name.demangle().ok().map(Cow::into_owned));
         let declared = entries.as_ref().and_then(|(entries, unit)| {
-            let entry = entries.at((*unit)?, frame.dw_die_offset?)?;
+            let offset = UnitOffset(frame.dw_die_offset?.0.into_u64() as usize);
+            let entry = entries.at((*unit)?, offset)?;
             let (_, line) = entries.inherited(&entry, gimli::DW_AT_decl_line)?;
             u32::try_from(line.udata_value()?).ok()
         });
@@ -71,7 +73,7 @@ pub(super) fn from_dwarf(image: &Image, base: &Frame, declarations: Declarations
 
 /// The same from the tables of a Go program.
 pub(super) fn from_go_tables(image: &Image, base: &Frame) -> Vec<Frame> {
-    let positions = image.go.as_ref().map(|tables| tables.positions(base.offset)).unwrap_or_default();
+    let positions = image.go.as_ref().map_or_default(|tables| tables.positions(base.offset));
     let count = positions.len();
     let frame = |(index, position): (usize, crate::go::Position)| Frame {
         function: Some(position.function),

@@ -83,8 +83,7 @@ impl<'a> Walk<'_, 'a> {
     /// The names of the namespaces around `entry`.
     fn namespaces(&self, entry: &Entry<'a>) -> Option<Vec<String>> {
         let mut names = Vec::new();
-        let mut outer =
-            entry.sibling(entry.unit.header.entries(&entry.unit.abbreviations).next_dfs().ok()??.1.offset());
+        let mut outer = entry.sibling(entry.unit.header.root_offset());
         loop {
             outer = outer.children().into_iter().take_while(|child| child.offset <= entry.offset).last()?;
             if outer.offset == entry.offset {
@@ -242,6 +241,6 @@ impl Symbols {
                 })
             })
         };
-        (1..stack.slots.len()).find_map(in_frame).map(|((), frames)| frames).unwrap_or_default()
+        (1..stack.slots.len()).find_map(in_frame).map_or_default(|((), frames)| frames)
     }
 }

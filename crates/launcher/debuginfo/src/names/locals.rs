@@ -25,7 +25,7 @@ pub(super) fn find(debug: &Debug, pc: u64, frame: u64, address: u64) -> Option<(
 pub(super) fn function<'a>(root: &Entry<'a>, pc: u64) -> Option<Entry<'a>> {
     let mut cursor = root.unit.entries();
     let mut found = None;
-    while let Ok(Some((_, entry))) = cursor.next_dfs() {
+    while let Ok(Some(entry)) = cursor.next_dfs() {
         if entry.tag() == gimli::DW_TAG_subprogram {
             let entry = root.sibling(entry.offset());
             if entry.contains(pc) {

@@ -178,7 +178,7 @@ struct Pointer {
 impl Pointer {
     /// The scalar of `bytes` bytes that the pointer points to.
     fn leaf(self, typing: &Typing, bytes: usize) -> Leaf {
-        u64::try_from(self.at).map(|at| typing.types.leaf(self.of, at, bytes as u64)).unwrap_or_default()
+        u64::try_from(self.at).map_or_default(|at| typing.types.leaf(self.of, at, bytes as u64))
     }
 
     /// Reduces the offset modulo the object's size, as if the object were an array element.

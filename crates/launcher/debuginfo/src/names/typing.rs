@@ -136,9 +136,9 @@ enum FrameBase {
 impl<'a> Reading<'_, 'a> {
     fn unit(&mut self, root: &Entry<'a>) {
         let mut cursor = root.unit.entries();
-        let (mut depth, mut scopes) = (0, Vec::<Scope>::new());
-        while let Ok(Some((step, found))) = cursor.next_dfs() {
-            depth += step;
+        let mut scopes = Vec::<Scope>::new();
+        while let Ok(Some(found)) = cursor.next_dfs() {
+            let depth = found.depth();
             while scopes.last().is_some_and(|scope| scope.depth >= depth) {
                 scopes.pop();
             }
@@ -200,7 +200,7 @@ impl<'a> Reading<'_, 'a> {
                         });
                     }
                     FrameBase::Frame => {
-                        let rows = self.frames.as_ref().map(|frames| frames.within(&range)).unwrap_or_default();
+                        let rows = self.frames.as_ref().map_or_default(|frames| frames.within(&range));
                         let at = |(range, register, above): (_, _, i64)| LocatedVariable {
                             range,
                             location: Location::Memory(register, above.wrapping_add(distance)),

@@ -80,7 +80,7 @@ pub(super) fn read(debug: &Debug, offset: usize) -> Option<SourceUnit> {
         }
     });
     let header = rows.header();
-    let folder = unit.comp_dir.map(|folder| folder.to_string_lossy().into_owned()).unwrap_or_default();
+    let folder = unit.comp_dir.map_or_default(|folder| folder.to_string_lossy().into_owned());
     let mut files: BTreeMap<String, CompiledFile> = BTreeMap::new();
     // Files count from 0 in DWARF 5, and from 1 before.
     for (index, entry) in (u64::from(header.version() < 5)..).zip(header.file_names()) {

@@ -121,17 +121,16 @@ fn collect_unit<'a>(
     globals: &mut Vec<Global>,
 ) {
     let mut cursor = root.unit.entries();
-    let mut depth = 0;
     let mut scope: Vec<(isize, UnitOffset)> = Vec::new();
-    while let Ok(Some((step, entry))) = cursor.next_dfs() {
-        depth += step;
+    while let Ok(Some(entry)) = cursor.next_dfs() {
+        let depth = entry.depth();
         while scope.last().is_some_and(|(of, _)| *of >= depth) {
             scope.pop();
         }
         match entry.tag() {
             gimli::DW_TAG_namespace | gimli::DW_TAG_subprogram => scope.push((depth, entry.offset())),
             gimli::DW_TAG_variable => {
-                let location = entry.attr_value(gimli::DW_AT_location).ok().flatten();
+                let location = entry.attr_value(gimli::DW_AT_location);
                 let address = |location| match which {
                     StorageClass::Fixed => entries.fixed_address(&root.unit, &location),
                     StorageClass::ThreadLocal => entries.thread_local_offset(&root.unit, &location),
@@ -341,7 +340,17 @@ fn within<'a>(entries: &Entries<'a>, child: &Entry<'a>, at: u64) -> Option<u64> 
 /// Recognises classes like `std::atomic<int>` and `AtomicUsize`, which DWARF does not mark as atomic.
 pub(super) fn is_atomic_class<'a>(entries: &Entries<'a>, of: &Entry<'a>) -> bool {
     let class = matches!(of.tag(), Some(gimli::DW_TAG_structure_type | gimli::DW_TAG_class_type));
-    class && entries.name(of).is_some_and(|name| is_atomic_name(&name))
+    class && entries.name(of).is_some_and(|name| is_atomic_name(&name) || is_generic_atomic(entries, of, &name))
+}
+
+/// Rust's `AtomicUsize` is an alias of `Atomic<usize>`. Other libraries have classes of that name too, which hold more
+/// than the value.
+fn is_generic_atomic<'a>(entries: &Entries<'a>, of: &Entry<'a>, name: &str) -> bool {
+    let is_cell = |child: &Entry<'a>| {
+        let held = entries.reference(child, gimli::DW_AT_type).and_then(|held| entries.name(&held));
+        held.is_some_and(|name| name.starts_with("UnsafeCell<core::sync::atomic::"))
+    };
+    name.starts_with("Atomic<") && of.children().iter().any(is_cell)
 }
 
 fn is_atomic_name(name: &str) -> bool {

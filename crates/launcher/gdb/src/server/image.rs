@@ -59,9 +59,9 @@ pub(super) fn stand_in(library: &[u8]) -> io::Result<Vec<u8>> {
     // Each header: name and type, flags, address, offset, size, link and info, alignment, entry size.
     let headers = [
         [0; 8],
-        [1 | u64::from(SHT_NOBITS) << 32, 6, text.address(), HEADER_BYTES, text.size(), 0, 1, 0],
-        [7 | u64::from(SHT_PROGBITS) << 32, 2, eh_frame.address(), HEADER_BYTES, tables.len() as u64, 0, 8, 0],
-        [0x11 | u64::from(SHT_STRTAB) << 32, 0, 0, names_at, NAMES.len() as u64, 0, 1, 0],
+        [1 | u64::from(SHT_NOBITS.0) << 32, 6, text.address(), HEADER_BYTES, text.size(), 0, 1, 0],
+        [7 | u64::from(SHT_PROGBITS.0) << 32, 2, eh_frame.address(), HEADER_BYTES, tables.len() as u64, 0, 8, 0],
+        [0x11 | u64::from(SHT_STRTAB.0) << 32, 0, 0, names_at, NAMES.len() as u64, 0, 1, 0],
     ];
     bytes.extend(headers.into_iter().flatten().flat_map(u64::to_le_bytes));
     Ok(bytes)

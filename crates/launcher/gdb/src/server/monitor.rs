@@ -47,7 +47,7 @@ fn object_name(claim: &Claim, symbols: &Symbols) -> String {
         _ => "mutex",
     };
     let variable = symbols.global(claim.object).and_then(|global| global.name);
-    format!("{kind} {:#x}{}", claim.object, variable.map(|name| format!(" <{name}>")).unwrap_or_default())
+    format!("{kind} {:#x}{}", claim.object, variable.map_or_default(|name| format!(" <{name}>")))
 }
 
 fn symbols_of(tid: u32) -> Symbols {
@@ -115,7 +115,7 @@ impl Debuggee<'_> {
         }
         for claim in self.threads().filter_map(|thread| self.awaited(thread)) {
             let holder = held.clone().find(|it| it.object == claim.object);
-            let holder = holder.map(|it| format!(", which thread {} holds,", name(it.thread))).unwrap_or_default();
+            let holder = holder.map_or_default(|it| format!(", which thread {} holds,", name(it.thread)));
             let _ = writeln!(
                 text,
                 "thread {} waits for {}{holder} at {}",
@@ -218,7 +218,7 @@ impl ThreadExtraInfo for Debuggee<'_> {
     fn thread_extra_info(&self, tid: Tid, into: &mut [u8]) -> Result<usize, DebugError> {
         // Only a client without XML asks for this, and it has no other way to get the name.
         let thread = super::target::index_of(tid);
-        let name = self.thread_name(thread).map(|name| format!("\"{name}\", ")).unwrap_or_default();
+        let name = self.thread_name(thread).map_or_default(|name| format!("\"{name}\", "));
         Ok(super::target::transfer((name + &self.progress(thread)).as_bytes(), 0, usize::MAX, into))
     }
 }

@@ -27,8 +27,7 @@ impl Debuggee<'_> {
                 .rank
                 .map(|rank| format!("rank {rank}"))
                 .or_else(|| self.thread_name(thread))
-                .map(|name| format!(r#" name="{}""#, escaped(&name)))
-                .unwrap_or_default();
+                .map_or_default(|name| format!(r#" name="{}""#, escaped(&name)));
             let _ =
                 write!(list, r#"<thread id="{process}{:x}"{name}>{}</thread>"#, tid_of(thread), self.progress(thread));
         }

@@ -149,8 +149,8 @@ impl Identity {
         let is_frame = first.is_some_and(|line| line.contains("\", line "));
         let line = lines.find(|line| is_frame && !line.starts_with(' ')).or(first);
         let quoted = line.map(|line| line.trim().chars().take(QUOTED_CHARACTERS).collect::<String>());
-        let printed = quoted.map(|line| format!(" and printed \"{line}\"")).unwrap_or_default();
-        relive_timeline::printable(self.failure.map(Failure::describe).unwrap_or_default() + &printed)
+        let printed = quoted.map_or_default(|line| format!(" and printed \"{line}\""));
+        relive_timeline::printable(self.failure.map_or_default(Failure::describe) + &printed)
     }
 }
 

@@ -120,7 +120,7 @@ impl Trials<'_> {
         experiment: impl Fn(bool, u32) -> Experiment,
         mut trial: impl FnMut(&mut Self, &Experiment) -> Result<Rc<Trial>, Stop>,
     ) -> Result<Option<Evidence>, Stop> {
-        let mut tally = Tally { without: earlier.map(|it| it.tally.without).unwrap_or_default(), ..Tally::default() };
+        let mut tally = Tally { without: earlier.map_or_default(|it| it.tally.without), ..Tally::default() };
         let (mut failing, mut passing) = (None, earlier.map(|it| Rc::clone(&it.passing)));
         while tally.verdict().is_none() {
             let is_with = tally.is_turn_of_perturbation();

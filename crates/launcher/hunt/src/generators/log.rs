@@ -96,7 +96,7 @@ pub(crate) fn rank(random: &mut Rng, weight: f64) -> u64 {
 
 impl Log {
     pub(crate) fn new(mut visits: Vec<Visit>, trace: &Path) -> Self {
-        let members = Recording::open(trace).map(|it| process_tree::members(&it, trace)).unwrap_or_default();
+        let members = Recording::open(trace).map_or_default(|it| process_tree::members(&it, trace));
         let tools = tools_among(&members);
         // A subshell does the work of a test.
         let is_spared = |member: &&Member| tools.contains(&member.name()) && !matches!(member.origin, Origin::Fork(_));

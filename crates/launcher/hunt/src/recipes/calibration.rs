@@ -266,7 +266,7 @@ impl Calibration<'_> {
             return Err(NoRecipe::NoPlace);
         }
         let members = self.failing.members();
-        let program = members.iter().find(|member| member.index == process).map(program_of).unwrap_or_default();
+        let program = members.iter().find(|member| member.index == process).map_or_default(program_of);
         let plain = self.plain()?;
         let plain = Run { trace: &plain.files.paths().trace(), visits: &plain.visits };
         let code = code::find(plain, self.runtime, &program, &lines.places);

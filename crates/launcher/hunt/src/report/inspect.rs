@@ -167,7 +167,7 @@ impl Traces<'_> {
             return Ok(());
         }
         // Only Go's scheduler differs near the switch, so the table says where the goroutines were then.
-        let goroutines = self.scene()?.map(|scene| scene.goroutines).unwrap_or_default();
+        let goroutines = self.scene()?.map_or_default(|scene| scene.goroutines);
         if goroutines.is_empty() {
             *comparison = Comparison::default();
         }

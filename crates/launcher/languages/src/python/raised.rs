@@ -68,7 +68,7 @@ impl Objects<'_> {
         let number = self.integer(self.field(error, OS_NUMBER)?)?;
         let message = self.text(self.field(error, OS_MESSAGE)?)?;
         let file = self.field(error, OS_FILE).and_then(|file| self.shown(file, SHOWN_DEPTH));
-        Some(format!("[Errno {number}] {message}{}", file.map(|file| format!(": {file}")).unwrap_or_default()))
+        Some(format!("[Errno {number}] {message}{}", file.map_or_default(|file| format!(": {file}"))))
     }
 
     fn message(&self, exception: u64) -> Option<String> {

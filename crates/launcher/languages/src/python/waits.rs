@@ -57,7 +57,7 @@ impl Runtime {
             let called = stack.iter().take_while(|frame| is_system(frame)).filter(|frame| is_python(frame));
             let called = called
                 .filter(|frame| !matches!(frame.function.as_deref(), Some("run" | "_bootstrap" | "_bootstrap_inner")));
-            return Wait::in_call(called.last().map(qualified).unwrap_or_default());
+            return Wait::in_call(called.last().map_or_default(qualified));
         }
         // `SimpleQueue` is written in C, so it has no frame. Its lock only serves as a signal too.
         if let Some(line) = source_line(innermost)

@@ -14,7 +14,7 @@ pub(super) fn sets_in(bytes: &[u8], wanted: &[CpuidFeature]) -> Vec<CpuidFeature
     let mut known = CodeAnalysis::in_bytes(bytes);
     let mut instruction = Instruction::default();
     for segment in elf.segments() {
-        let is_code = matches!(segment.flags(), SegmentFlags::Elf { p_flags } if p_flags & PF_X != 0);
+        let is_code = matches!(segment.flags(), SegmentFlags::Elf { p_flags, .. } if p_flags.contains(PF_X));
         let (true, Ok(code)) = (is_code, segment.data()) else { continue };
         let mut decoder = Decoder::with_ip(64, code, segment.file_range().0, DecoderOptions::NO_INVALID_CHECK);
         while decoder.can_decode() && found.len() < wanted.len() {

@@ -84,9 +84,9 @@ pub fn choose(path: &Path) -> manifest::Start {
 /// Extracts the auxiliary vector entries that describe the machine and the user. A replay gives the program the same
 /// values.
 fn machine_auxv_entries(auxiliary: &[u8]) -> Vec<(u64, u64)> {
-    let words = auxiliary.chunks_exact(size_of::<u64>()).map(|word| word.try_into().map_or(0, u64::from_ne_bytes));
+    let words = auxiliary.as_chunks::<8>().0.iter().map(|&word| u64::from_ne_bytes(word));
     let words: Vec<u64> = words.collect();
-    let entries = words.chunks_exact(2).map(|entry| (entry[0], entry[1]));
+    let entries = words.as_chunks::<2>().0.iter().map(|&[kind, value]| (kind, value));
     entries.take_while(|&(kind, _)| kind != 0).filter(|(kind, _)| RECORDED_AUXV.contains(kind)).collect()
 }
 

@@ -43,8 +43,8 @@ fn what(report: &Report, race: &Race, access: &Access) -> String {
         _ if access.kind == AccessKind::Free || access.size == 0 => String::new(),
         _ => format!(" {}", plural(access.size, "byte")),
     };
-    let value = words::value(race, access).map(|value| format!(", {value}")).unwrap_or_default();
-    let setting = words::setting(access.setting).map(|setting| format!(", {setting}")).unwrap_or_default();
+    let value = words::value(race, access).map_or_default(|value| format!(", {value}"));
+    let setting = words::setting(access.setting).map_or_default(|setting| format!(", {setting}"));
     format!("{} {}{size}{value}{setting}", thread(report, access.thread), words::verb_in(race, access))
 }
 
@@ -96,7 +96,7 @@ pub(super) fn write_order(page: &mut Page<'_>, report: &Report, race: &Race) -> 
             None if access.event == 0 => "its start".to_owned(),
             None => format!("event {}", access.event),
         };
-        let after = access.after.as_ref().map(|after| format!(", then {}", sync(after))).unwrap_or_default();
+        let after = access.after.as_ref().map_or_default(|after| format!(", then {}", sync(after)));
         let (who, does) = (thread(report, access.thread), words::verb(access.kind).trim_end_matches(" on"));
         page.hanging(4, 6, Paint::Plain, &format!("{who}: {before}, then it {does}{after}"))?;
     }

@@ -49,11 +49,11 @@ pub(super) fn write(page: &mut Page<'_>, report: &Report, race: &Race) -> fmt::R
 }
 
 fn member(race: &Race) -> String {
-    race.member.as_ref().map(|member| format!("{member}: ")).unwrap_or_default()
+    race.member.as_ref().map_or_default(|member| format!("{member}: "))
 }
 
 fn declared(place: Option<&(String, u64)>) -> String {
-    place.map(|(file, line)| format!(", declared at {}:{line}", base_name(file))).unwrap_or_default()
+    place.map_or_default(|(file, line)| format!(", declared at {}:{line}", base_name(file)))
 }
 
 fn heap(page: &mut Page<'_>, report: &Report, race: &Race, block: &Block) -> fmt::Result {
@@ -70,7 +70,7 @@ fn heap(page: &mut Page<'_>, report: &Report, race: &Race, block: &Block) -> fmt
 }
 
 fn origin(report: &Report, origin: &Origin) -> String {
-    let who = origin.thread.map(|number| format!(" by {}", thread(report, number))).unwrap_or_default();
+    let who = origin.thread.map_or_default(|number| format!(" by {}", thread(report, number)));
     format!("{who}{}", calls(&origin.stack))
 }
 

@@ -81,7 +81,7 @@ pub(super) fn certainty(race: &Race) -> String {
             return format!("possible: {}", race.doubt.as_deref().unwrap_or("atomic accesses are plain moves as well"));
         }
     };
-    let doubt = race.doubt.as_ref().map(|doubt| format!("; but {doubt}")).unwrap_or_default();
+    let doubt = race.doubt.as_ref().map_or_default(|doubt| format!("; but {doubt}"));
     format!("{class}{doubt}")
 }
 

@@ -270,7 +270,7 @@ impl<'a> ReportContext<'a> {
     }
 
     fn finish(mut self, thread: u32, what: &str, place: Option<String>, likely: String) -> Report {
-        let at = place.map(|place| format!(", at {place}")).unwrap_or_default();
+        let at = place.map_or_default(|place| format!(", at {place}"));
         let headline = format!("thread {}, {what}{at}", self.recording.name(thread));
         let slot = self.shared.turns().get(thread as usize);
         let has_missed =
@@ -320,7 +320,7 @@ impl<'a> ReportContext<'a> {
         let slot = &self.shared.turns()[thread as usize];
         let (events, total) = (slot.events.load(Acquire), self.total(thread));
         let state = self.state(slot);
-        let at = self.thread_location(slot).map(|place| format!(", at {place}")).unwrap_or_default();
+        let at = self.thread_location(slot).map_or_default(|place| format!(", at {place}"));
         format!("thread {}: {events} of {total} events, {state}{at}", self.recording.name(thread))
     }
 

@@ -64,8 +64,8 @@ fn library(content: &[u8]) -> Option<Library> {
     let rest = content.strip_prefix(&[NAMED])?;
     let (words, name) = rest.split_at_checked(PATH_OFFSET_BYTES - 1)?;
     let mut identity = [0; 3];
-    for (value, word) in identity.iter_mut().zip(words.chunks_exact(size_of::<u64>())) {
-        *value = u64::from_le_bytes(word.try_into().ok()?);
+    for (value, word) in identity.iter_mut().zip(words.as_chunks::<8>().0) {
+        *value = u64::from_le_bytes(*word);
     }
     Some((PathBuf::from(OsStr::from_bytes(name)), identity))
 }

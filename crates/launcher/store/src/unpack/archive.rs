@@ -217,7 +217,7 @@ mod tests {
             assert_eq!(refused(&[(b'0', name, 1, b"x")]), odd(name));
         }
         // Links, a directory, long-name headers and a sparse file.
-        for kind in [b'1', b'2', b'5', b'L', b'x', b'S'] {
+        for kind in *b"125LxS" {
             assert_eq!(
                 refused(&[(kind, "manifest.json", 1, b"x")]),
                 "its member \"manifest.json\" is not a regular file"

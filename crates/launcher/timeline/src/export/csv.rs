@@ -18,9 +18,9 @@ fn field(text: &str) -> String {
 
 /// The function, file and line. Code without lines has its module and offset as the file.
 fn location(Place { frame, .. }: &Place) -> String {
-    let function = frame.function.as_deref().map(frames::short).unwrap_or_default();
+    let function = frame.function.as_deref().map_or_default(frames::short);
     let file = frame.file.clone().unwrap_or_else(|| frames::module_offset(frame));
-    [field(&function), field(&file), frame.line.map(|line| line.to_string()).unwrap_or_default()].join(",")
+    [field(&function), field(&file), frame.line.map_or_default(|line| line.to_string())].join(",")
 }
 
 fn row(out: &mut impl Write, kind: &str, times: [u64; 2], rest: [&str; 4]) -> io::Result<()> {

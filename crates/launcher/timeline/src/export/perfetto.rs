@@ -43,7 +43,7 @@ impl<W: Write> Output<'_, W> {
         let location = |(iid, Place { frame, .. }): (u64, &Place)| SourceLocation {
             iid,
             file_name: frame.file.clone().unwrap_or_else(|| frames::module_offset(frame)),
-            function_name: frame.function.as_deref().map(frames::short).unwrap_or_default(),
+            function_name: frame.function.as_deref().map_or_default(frames::short),
             line_number: frame.line.unwrap_or(0),
         };
         let interned_data = Some(Box::new(InternedData {

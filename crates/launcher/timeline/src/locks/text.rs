@@ -170,7 +170,7 @@ impl Report {
         }
         if !self.contention.is_empty() {
             let rows = self.contention.iter().map(|it| {
-                let place = it.stack.0.first().map(frames::describe).unwrap_or_default();
+                let place = it.stack.0.first().map_or_default(frames::describe);
                 let (contended, acquisitions) = (it.contended.to_string(), it.acquisitions.to_string());
                 [duration(it.wait_ns), duration(it.hold_ns), contended, acquisitions, it.object.name.clone(), place]
             });

@@ -52,7 +52,7 @@ fn link_text(link: &Link) -> String {
         Action::Computed if link.value.is_none() => "computed the value".to_owned(),
         Action::Computed => format!("computed {value}"),
         Action::Returned if let Some(call) = &link.call => {
-            let object = call.object.as_ref().map(|it| format!(" on {it}")).unwrap_or_default();
+            let object = call.object.as_ref().map_or_default(|it| format!(" on {it}"));
             format!("called {}{object}, which failed with {} ({})", call.name, call.errno, call.meaning)
         }
         Action::Closed => format!("closed descriptor {value}"),
@@ -314,7 +314,7 @@ pub(super) fn describe(cause: &Cause, chain: &Chain, detail: Detail, compact_lin
     }
     let caveat =
         if has_choices && detail == Detail::Compact { " On the way, relive chose among operands." } else { "" };
-    let command = cause.command_after(chain).map(|it| format!(" To go on: {it}")).unwrap_or_default();
+    let command = cause.command_after(chain).map_or_default(|it| format!(" To go on: {it}"));
     lines.push(format!("  {}{caveat}{command}", ending(chain)));
 }
 

@@ -38,7 +38,7 @@ impl Random {
     }
 
     pub(crate) fn fill(&mut self, bytes: &mut [u8]) {
-        for word in bytes.chunks_exact_mut(8) {
+        for word in bytes.as_chunks_mut::<8>().0 {
             word.copy_from_slice(&self.value().to_le_bytes());
         }
     }

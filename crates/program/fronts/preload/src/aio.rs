@@ -181,11 +181,15 @@ unsafe fn is_in_progress(block: *const Aiocb) -> bool {
 
 front!(
     /// `lio_listio`
-    lio_listio, 4, all_front
+    lio_listio,
+    4,
+    all_front
 );
 front!(
     /// `lio_listio64`
-    lio_listio64, 4, all_front
+    lio_listio64,
+    4,
+    all_front
 );
 
 unsafe extern "C" fn all_front(mode: c_int, list: List, count: c_int, event: *const SigEvent, pc: usize) -> c_int {

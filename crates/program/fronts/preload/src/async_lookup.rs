@@ -97,15 +97,21 @@ pub(crate) unsafe fn look_all_up(mode: c_int, list: List, count: c_int, event: *
 
 front!(
     /// `gai_error`
-    gai_error, 1, error_front
+    gai_error,
+    1,
+    error_front
 );
 front!(
     /// `gai_suspend`
-    gai_suspend, 3, suspend_front
+    gai_suspend,
+    3,
+    suspend_front
 );
 front!(
     /// `gai_cancel`
-    gai_cancel, 1, cancel_front
+    gai_cancel,
+    1,
+    cancel_front
 );
 
 unsafe extern "C" fn error_front(request: *const Request, _pc: usize) -> c_int {

@@ -37,7 +37,9 @@ fn hides_frames() -> bool {
 
 front!(
     /// `backtrace`
-    backtrace, 2, backtrace_front
+    backtrace,
+    2,
+    backtrace_front
 );
 
 unsafe extern "C" fn backtrace_front(pcs: *mut usize, count: c_int, pc: usize) -> c_int {

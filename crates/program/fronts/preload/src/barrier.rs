@@ -33,7 +33,9 @@ fn inspect(barrier: Object) -> (u32, bool, &'static ObjectClock) {
 
 front!(
     /// `pthread_barrier_wait`
-    pthread_barrier_wait, 1, wait
+    pthread_barrier_wait,
+    1,
+    wait
 );
 
 unsafe extern "C" fn wait(barrier: Object, pc: usize) -> c_int {
@@ -73,7 +75,9 @@ unsafe extern "C" fn wait(barrier: Object, pc: usize) -> c_int {
 
 front!(
     /// `pthread_barrier_destroy`
-    pthread_barrier_destroy, 1, destroy
+    pthread_barrier_destroy,
+    1,
+    destroy
 );
 
 /// The call waits for threads to leave the barrier, but only in a recording. Inside an interceptor the serial level does

@@ -34,7 +34,9 @@ fn result(error: c_int) -> c_int {
 
 front!(
     /// `mtx_lock`
-    mtx_lock, 1, mtx_lock_front
+    mtx_lock,
+    1,
+    mtx_lock_front
 );
 
 unsafe extern "C" fn mtx_lock_front(m: *mut Mutex, pc: usize) -> c_int {
@@ -44,7 +46,9 @@ unsafe extern "C" fn mtx_lock_front(m: *mut Mutex, pc: usize) -> c_int {
 
 front!(
     /// `mtx_trylock`
-    mtx_trylock, 1, mtx_trylock_front
+    mtx_trylock,
+    1,
+    mtx_trylock_front
 );
 
 unsafe extern "C" fn mtx_trylock_front(m: *mut Mutex, pc: usize) -> c_int {
@@ -54,7 +58,9 @@ unsafe extern "C" fn mtx_trylock_front(m: *mut Mutex, pc: usize) -> c_int {
 
 front!(
     /// `mtx_timedlock`
-    mtx_timedlock, 2, mtx_timedlock_front
+    mtx_timedlock,
+    2,
+    mtx_timedlock_front
 );
 
 unsafe extern "C" fn mtx_timedlock_front(m: *mut Mutex, deadline: Deadline, pc: usize) -> c_int {
@@ -64,7 +70,9 @@ unsafe extern "C" fn mtx_timedlock_front(m: *mut Mutex, deadline: Deadline, pc: 
 
 front!(
     /// `mtx_unlock`
-    mtx_unlock, 1, mtx_unlock_front
+    mtx_unlock,
+    1,
+    mtx_unlock_front
 );
 
 unsafe extern "C" fn mtx_unlock_front(m: *mut Mutex, pc: usize) -> c_int {
@@ -74,12 +82,16 @@ unsafe extern "C" fn mtx_unlock_front(m: *mut Mutex, pc: usize) -> c_int {
 
 front!(
     /// `cnd_destroy`
-    cnd_destroy, 1, condition::destroy
+    cnd_destroy,
+    1,
+    condition::destroy
 );
 
 front!(
     /// `cnd_signal`
-    cnd_signal, 1, cnd_signal_front
+    cnd_signal,
+    1,
+    cnd_signal_front
 );
 
 unsafe extern "C" fn cnd_signal_front(condition: Object, pc: usize) -> c_int {
@@ -89,7 +101,9 @@ unsafe extern "C" fn cnd_signal_front(condition: Object, pc: usize) -> c_int {
 
 front!(
     /// `cnd_broadcast`
-    cnd_broadcast, 1, cnd_broadcast_front
+    cnd_broadcast,
+    1,
+    cnd_broadcast_front
 );
 
 unsafe extern "C" fn cnd_broadcast_front(condition: Object, pc: usize) -> c_int {
@@ -173,7 +187,9 @@ trampoline!(
 
 front!(
     /// `thrd_detach`
-    thrd_detach, 1, thrd_detach_front
+    thrd_detach,
+    1,
+    thrd_detach_front
 );
 
 unsafe extern "C" fn thrd_detach_front(handle: usize, pc: usize) -> c_int {

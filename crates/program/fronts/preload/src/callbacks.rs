@@ -357,7 +357,8 @@ unsafe extern "C" fn before_settime(_: usize, _: usize, _: usize, _: usize, _: u
 
 detour!(
     /// `timer_settime`
-    timer_settime, before_settime
+    timer_settime,
+    before_settime
 );
 
 /// Whether this `struct sigevent` requests a callback thread. For interceptors that cannot register such a thread.

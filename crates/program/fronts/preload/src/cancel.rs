@@ -264,7 +264,9 @@ pub(crate) fn thread_unwound() {
 
 front!(
     /// `pthread_cancel`
-    pthread_cancel, 1, cancel
+    pthread_cancel,
+    1,
+    cancel
 );
 
 unsafe extern "C" fn cancel(handle: usize, pc: usize) -> c_int {
@@ -320,12 +322,16 @@ unsafe extern "C" fn after_testcancel(frame: *mut Frame) -> usize {
 
 trampoline!(
     /// `pthread_testcancel`
-    pthread_testcancel, before_testcancel, after_testcancel
+    pthread_testcancel,
+    before_testcancel,
+    after_testcancel
 );
 
 front!(
     /// `pthread_setcanceltype`
-    pthread_setcanceltype, 2, set_type
+    pthread_setcanceltype,
+    2,
+    set_type
 );
 
 unsafe extern "C" fn set_type(kind: c_int, old: *mut c_int, pc: usize) -> c_int {
@@ -352,7 +358,8 @@ unsafe extern "C" fn before_exit(_: usize, _: usize, _: usize, _: usize, _: usiz
 
 detour!(
     /// `pthread_exit`
-    pthread_exit, before_exit
+    pthread_exit,
+    before_exit
 );
 
 unsafe extern "C" fn before_c11_exit(_: usize, _: usize, _: usize, _: usize, _: usize, _pc: usize) -> usize {
@@ -364,5 +371,6 @@ unsafe extern "C" fn before_c11_exit(_: usize, _: usize, _: usize, _: usize, _: 
 
 detour!(
     /// `thrd_exit`
-    thrd_exit, before_c11_exit
+    thrd_exit,
+    before_c11_exit
 );

@@ -178,7 +178,9 @@ fn notify(condition: Object, kind: Kind, pc: usize) {
 
 front!(
     /// `pthread_cond_signal`
-    pthread_cond_signal, 1, signal
+    pthread_cond_signal,
+    1,
+    signal
 );
 
 pub(crate) unsafe extern "C" fn signal(condition: Object, pc: usize) -> c_int {
@@ -189,7 +191,9 @@ pub(crate) unsafe extern "C" fn signal(condition: Object, pc: usize) -> c_int {
 
 front!(
     /// `pthread_cond_broadcast`
-    pthread_cond_broadcast, 1, broadcast
+    pthread_cond_broadcast,
+    1,
+    broadcast
 );
 
 pub(crate) unsafe extern "C" fn broadcast(condition: Object, pc: usize) -> c_int {
@@ -200,7 +204,9 @@ pub(crate) unsafe extern "C" fn broadcast(condition: Object, pc: usize) -> c_int
 
 front!(
     /// `pthread_cond_destroy`
-    pthread_cond_destroy, 1, destroy
+    pthread_cond_destroy,
+    1,
+    destroy
 );
 
 /// The call waits for woken threads to leave the condition variable, but only in a recording. Inside an interceptor the

@@ -241,11 +241,15 @@ unsafe extern "C" fn after_main(frame: *mut Frame) -> usize {
 
 front!(
     /// `_exit`
-    _exit, 1, exit_now_front
+    _exit,
+    1,
+    exit_now_front
 );
 front!(
     /// `_Exit`
-    _Exit, 1, exit_now_front
+    _Exit,
+    1,
+    exit_now_front
 );
 
 unsafe extern "C" fn exit_now_front(code: c_int, pc: usize) {
@@ -257,7 +261,8 @@ unsafe extern "C" fn exit_now_front(code: c_int, pc: usize) {
 
 detour!(
     /// `abort`
-    abort, before_abort
+    abort,
+    before_abort
 );
 
 unsafe extern "C" fn before_abort(_: usize, _: usize, _: usize, _: usize, _: usize, return_address: usize) -> usize {

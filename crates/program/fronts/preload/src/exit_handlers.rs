@@ -187,15 +187,21 @@ fn register_handler(
 
 front!(
     /// `__cxa_atexit`, which also implements `atexit`
-    __cxa_atexit, 3, register
+    __cxa_atexit,
+    3,
+    register
 );
 front!(
     /// `on_exit`
-    on_exit, 2, register_with_status
+    on_exit,
+    2,
+    register_with_status
 );
 front!(
     /// `__cxa_at_quick_exit`, which also implements `at_quick_exit`
-    __cxa_at_quick_exit, 2, register_quick
+    __cxa_at_quick_exit,
+    2,
+    register_quick
 );
 
 unsafe extern "C" fn register(function: usize, argument: usize, module: usize, pc: usize) -> c_int {

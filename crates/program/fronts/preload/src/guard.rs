@@ -35,7 +35,9 @@ const _: () = assert!(size_of::<Guard>() == 8);
 
 front!(
     /// `__cxa_guard_acquire`
-    __cxa_guard_acquire, 1, acquire
+    __cxa_guard_acquire,
+    1,
+    acquire
 );
 
 unsafe extern "C" fn acquire(guard: *const Guard, pc: usize) -> c_int {
@@ -76,7 +78,9 @@ impl Guard {
 
 front!(
     /// `__cxa_guard_release`
-    __cxa_guard_release, 1, release
+    __cxa_guard_release,
+    1,
+    release
 );
 
 unsafe extern "C" fn release(guard: *const Guard, pc: usize) {
@@ -86,7 +90,9 @@ unsafe extern "C" fn release(guard: *const Guard, pc: usize) {
 
 front!(
     /// `__cxa_guard_abort`
-    __cxa_guard_abort, 1, abort
+    __cxa_guard_abort,
+    1,
+    abort
 );
 
 unsafe extern "C" fn abort(guard: *const Guard, pc: usize) {

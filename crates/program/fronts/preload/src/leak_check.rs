@@ -46,7 +46,9 @@ pub(crate) unsafe fn start(environment: *const *const c_char) {
 
 front!(
     /// The sanitizer asks this function before each leak check.
-    __lsan_is_turned_off, 0, is_turned_off
+    __lsan_is_turned_off,
+    0,
+    is_turned_off
 );
 front!(private replacement, is_turned_off);
 

@@ -170,11 +170,15 @@ pub(crate) unsafe fn replay_retake(m: *mut Mutex, kind: Kind, result: c_int, pc:
 
 front!(
     /// `pthread_mutex_lock`
-    pthread_mutex_lock, 1, lock
+    pthread_mutex_lock,
+    1,
+    lock
 );
 front!(
     /// `__pthread_mutex_lock`
-    __pthread_mutex_lock, 1, lock
+    __pthread_mutex_lock,
+    1,
+    lock
 );
 
 pub(crate) unsafe extern "C" fn lock(m: *mut Mutex, pc: usize) -> c_int {
@@ -269,11 +273,15 @@ unsafe fn lock_slow(m: *mut Mutex, pc: usize) -> c_int {
 
 front!(
     /// `pthread_mutex_trylock`
-    pthread_mutex_trylock, 1, trylock
+    pthread_mutex_trylock,
+    1,
+    trylock
 );
 front!(
     /// `__pthread_mutex_trylock`
-    __pthread_mutex_trylock, 1, trylock
+    __pthread_mutex_trylock,
+    1,
+    trylock
 );
 
 pub(crate) unsafe extern "C" fn trylock(m: *mut Mutex, pc: usize) -> c_int {
@@ -289,7 +297,9 @@ pub(crate) unsafe extern "C" fn trylock(m: *mut Mutex, pc: usize) -> c_int {
 
 front!(
     /// `pthread_mutex_timedlock`
-    pthread_mutex_timedlock, 2, timedlock
+    pthread_mutex_timedlock,
+    2,
+    timedlock
 );
 
 pub(crate) unsafe extern "C" fn timedlock(m: *mut Mutex, deadline: Deadline, pc: usize) -> c_int {
@@ -305,7 +315,9 @@ pub(crate) unsafe extern "C" fn timedlock(m: *mut Mutex, deadline: Deadline, pc:
 
 front!(
     /// `pthread_mutex_clocklock`
-    pthread_mutex_clocklock, 3, clocklock
+    pthread_mutex_clocklock,
+    3,
+    clocklock
 );
 
 unsafe extern "C" fn clocklock(m: *mut Mutex, clock: c_int, deadline: Deadline, pc: usize) -> c_int {
@@ -321,11 +333,15 @@ unsafe extern "C" fn clocklock(m: *mut Mutex, clock: c_int, deadline: Deadline, 
 
 front!(
     /// `pthread_mutex_unlock`
-    pthread_mutex_unlock, 1, unlock
+    pthread_mutex_unlock,
+    1,
+    unlock
 );
 front!(
     /// `__pthread_mutex_unlock`
-    __pthread_mutex_unlock, 1, unlock
+    __pthread_mutex_unlock,
+    1,
+    unlock
 );
 
 pub(crate) unsafe extern "C" fn unlock(m: *mut Mutex, pc: usize) -> c_int {

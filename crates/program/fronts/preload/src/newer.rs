@@ -60,7 +60,8 @@ look_up_since!(43, OPENAT2);
 
 detour!(
     /// `openat2`
-    openat2, choose_openat2
+    openat2,
+    choose_openat2
 );
 
 unsafe extern "C" fn choose_openat2(_: usize, _: usize, _: usize, _: usize, _: usize, _pc: usize) -> usize {

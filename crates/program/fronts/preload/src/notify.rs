@@ -316,7 +316,9 @@ pub(crate) fn sets_timer(pc: usize) {
 
 front!(
     /// `timer_delete`
-    timer_delete, 1, timer_delete_front
+    timer_delete,
+    1,
+    timer_delete_front
 );
 
 unsafe extern "C" fn timer_delete_front(timer: usize, pc: usize) -> c_int {

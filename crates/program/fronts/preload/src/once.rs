@@ -73,13 +73,19 @@ unsafe extern "C" fn unwound(frame: *mut Frame) {
 
 trampoline!(
     /// `pthread_once`
-    pthread_once, before, after
+    pthread_once,
+    before,
+    after
 );
 trampoline!(
     /// `__pthread_once`
-    __pthread_once, before, after
+    __pthread_once,
+    before,
+    after
 );
 trampoline!(
     /// `call_once` (C11)
-    call_once, before, after
+    call_once,
+    before,
+    after
 );

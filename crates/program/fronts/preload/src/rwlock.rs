@@ -129,11 +129,15 @@ acquire! {
 
 front!(
     /// `pthread_rwlock_unlock`
-    pthread_rwlock_unlock, 1, unlock
+    pthread_rwlock_unlock,
+    1,
+    unlock
 );
 front!(
     /// `__pthread_rwlock_unlock`
-    __pthread_rwlock_unlock, 1, unlock
+    __pthread_rwlock_unlock,
+    1,
+    unlock
 );
 
 unsafe extern "C" fn unlock(lock: Object, pc: usize) -> c_int {

@@ -53,7 +53,9 @@ fn fail(error: c_int) -> c_int {
 
 front!(
     /// `sem_post`
-    sem_post, 1, post
+    sem_post,
+    1,
+    post
 );
 
 unsafe extern "C" fn post(semaphore: Object, pc: usize) -> c_int {
@@ -121,7 +123,9 @@ fn record_waited(semaphore: Object, result: c_int) {
 
 front!(
     /// `sem_trywait`
-    sem_trywait, 1, trywait
+    sem_trywait,
+    1,
+    trywait
 );
 
 unsafe extern "C" fn trywait(semaphore: Object, pc: usize) -> c_int {
@@ -195,7 +199,9 @@ trampoline!(
 
 front!(
     /// `sem_getvalue`
-    sem_getvalue, 2, getvalue
+    sem_getvalue,
+    2,
+    getvalue
 );
 
 /// The value depends on the timing of other threads, so it is stored as the result of its own event.

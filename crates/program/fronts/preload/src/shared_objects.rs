@@ -26,7 +26,9 @@ static INTERFACE: Interface = Interface {
 
 front!(
     /// The [`relive_interface::Lookup`] function.
-    relive_interface, 1, look_up_interface
+    relive_interface,
+    1,
+    look_up_interface
 );
 front!(private relive_object_enter(&Object, Access), "rdx", enter_shared_object);
 front!(private relive_object_exit(&Object, Access), "rdx", exit_shared_object);

@@ -52,7 +52,9 @@ fn acquire(lock: Object, wait: Wait, pc: usize, attempt: unsafe fn(Object) -> c_
 
 front!(
     /// `pthread_spin_lock`
-    pthread_spin_lock, 1, spin_lock
+    pthread_spin_lock,
+    1,
+    spin_lock
 );
 
 unsafe extern "C" fn spin_lock(lock: Object, pc: usize) -> c_int {
@@ -73,7 +75,9 @@ unsafe fn lock_yielding(lock: Object) -> c_int {
 
 front!(
     /// `pthread_spin_trylock`
-    pthread_spin_trylock, 1, spin_trylock
+    pthread_spin_trylock,
+    1,
+    spin_trylock
 );
 
 unsafe extern "C" fn spin_trylock(lock: Object, pc: usize) -> c_int {
@@ -82,7 +86,9 @@ unsafe extern "C" fn spin_trylock(lock: Object, pc: usize) -> c_int {
 
 front!(
     /// `pthread_spin_unlock`
-    pthread_spin_unlock, 1, spin_unlock
+    pthread_spin_unlock,
+    1,
+    spin_unlock
 );
 
 unsafe extern "C" fn spin_unlock(lock: Object, pc: usize) -> c_int {

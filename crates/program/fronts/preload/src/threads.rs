@@ -353,7 +353,9 @@ trampoline!(
 
 front!(
     /// `pthread_setname_np`
-    pthread_setname_np, 2, set_name
+    pthread_setname_np,
+    2,
+    set_name
 );
 
 unsafe extern "C" fn set_name(handle: usize, name: *const c_char, _pc: usize) -> c_int {
@@ -370,7 +372,9 @@ unsafe extern "C" fn set_name(handle: usize, name: *const c_char, _pc: usize) ->
 
 front!(
     /// `pthread_detach`
-    pthread_detach, 1, detach
+    pthread_detach,
+    1,
+    detach
 );
 
 pub(crate) unsafe extern "C" fn detach(handle: usize, _pc: usize) -> c_int {

@@ -48,7 +48,8 @@ entry!(__dprintf_chk, printing, Print = Print { real: Real::new(c"__vdprintf_chk
 
 detour!(
     /// `syscall`
-    syscall, before_syscall
+    syscall,
+    before_syscall
 );
 
 /// Sends most system calls straight to libc. They cannot all be wrapped, because a call that creates a process or a

@@ -156,7 +156,7 @@ fn read_signals(digits: &[u8]) -> Option<Signals> {
 fn read_options(text: &[u8]) -> Option<Options> {
     let (digits, rest) = text.split_at_checked(OPTION_DIGITS)?;
     let mut random = [0; 16];
-    for (byte, pair) in random.iter_mut().zip(digits.chunks_exact(2)) {
+    for (byte, pair) in random.iter_mut().zip(digits.as_chunks::<2>().0) {
         for &digit in pair {
             *byte = *byte << 4 | (digit as char).to_digit(16)? as u8;
         }

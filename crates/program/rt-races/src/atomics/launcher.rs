@@ -19,7 +19,7 @@ pub(crate) fn unanswered() -> u64 {
 pub(super) fn ask(header: [u64; HEADER_WORDS], path: &[u8]) -> Option<Vec<u64>> {
     let mut query: Vec<u8> = header.into_iter().flat_map(u64::to_le_bytes).collect();
     query.extend(path);
-    let answer = send(&query).map(receive).unwrap_or_default();
+    let answer = send(&query).map_or_default(receive);
     let mut words: Vec<u64> = answer.as_chunks::<8>().0.iter().map(|word| u64::from_le_bytes(*word)).collect();
     match words.pop() {
         Some(END) => return Some(words),

@@ -60,7 +60,9 @@ impl AtomicEdges {
             return None;
         }
         let mut variables = Variables::new();
-        for record in read_input(WATCH).chunks_exact(word::COUNT).filter(|record| record[0] == word::VARIABLE) {
+        for record in
+            read_input(WATCH).as_chunks::<{ word::COUNT }>().0.iter().filter(|record| record[0] == word::VARIABLE)
+        {
             ranges(record[1], record[2]).for_each(|range| variables.insert(range));
         }
         Some(Self { variables, instructions: Lock::new(BTreeMap::new()) })

@@ -66,7 +66,7 @@ impl Detector {
             }
             // The thread's own earlier loads must be in the history too.
             self.submit(me);
-            let reads = self.history.as_ref().map(|(history, _)| history.reads(line)).unwrap_or_default();
+            let reads = self.history.as_ref().map_or_default(|(history, _)| history.reads(line));
             self.mixed.state.lock().accesses.define(line, bytes, reads);
             self.mixed.is_used.store(true, Relaxed);
         }

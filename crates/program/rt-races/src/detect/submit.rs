@@ -96,7 +96,9 @@ fn dead_frame_lines() -> Range<u64> {
 fn misspeculated_lines() -> Vec<u64> {
     let input = read_input(WATCH);
     let mut lines: Vec<u64> = input
-        .chunks_exact(word::COUNT)
+        .as_chunks::<{ word::COUNT }>()
+        .0
+        .iter()
         .filter(|record| record[0] == word::MISSPECULATED)
         .map(|record| record[1])
         .collect();

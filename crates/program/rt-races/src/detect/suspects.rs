@@ -29,7 +29,8 @@ impl Suspects {
     /// Returns `None` if the launcher has listed no line.
     pub(super) fn load() -> Option<Self> {
         let input = read_input(WATCH);
-        let mut records = input.chunks_exact(word::COUNT).filter(|record| record[0] == word::SUSPECT).peekable();
+        let mut records =
+            input.as_chunks::<{ word::COUNT }>().0.iter().filter(|record| record[0] == word::SUSPECT).peekable();
         records.peek()?;
         let mut bitmap = alloc::vec![0; WORDS];
         for (index, bit) in records.map(|record| place(record[1])) {

@@ -33,7 +33,7 @@ impl<A: Analysis> Step<'_, A> {
             Function::Lock(Object::Turn) => self.chunks().depend_on_thread(),
             // The variables of each team lie in the frame of the target region.
             Function::NextTeam if call.arguments[3] as u8 != 0 => {
-                *self.chunks() = self.calls.target_stack.map(Chunks::below).unwrap_or_default();
+                *self.chunks() = self.calls.target_stack.map_or_default(Chunks::below);
                 self.requests.ends_single_threaded = true;
             }
             Function::Target => {

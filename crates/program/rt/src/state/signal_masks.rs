@@ -117,7 +117,7 @@ impl Pending {
         let Some(index) = RESERVED.iter().position(|&number| number == info.number as u32) else { return };
         let slot = &self.0[index];
         let claim = |owner| (owner != id && owner != FILLING).then_some(FILLING);
-        if slot.owner.fetch_update(Ordering::SeqCst, Ordering::SeqCst, claim).is_ok() {
+        if slot.owner.try_update(Ordering::SeqCst, Ordering::SeqCst, claim).is_ok() {
             for (word, value) in slot.words.iter().zip([info.code as u64, info.address() as u64, info.value]) {
                 word.store(value, Ordering::Relaxed);
             }

@@ -105,7 +105,7 @@ fn next_fitting(from: u32, mask: u32, bits: u32) -> Option<u32> {
     }
     // Some free bit above must become one.
     let free = !mask & !below & !from;
-    let carry = free & free.wrapping_neg();
+    let carry = free.isolate_lowest_one();
     if carry == 0 {
         return None;
     }

@@ -80,7 +80,9 @@ pub(super) fn recall(
 ) -> Option<Tally> {
     let word = |at: usize| words.get(at).map(|word| word.load(Ordering::Relaxed));
     let [found, unsure, unsure_of_time] = [word(0)?, word(1)?, word(2)?];
-    let sites = || words[HEAD..].chunks_exact(WORDS).map(Words::each_word);
+    let sites = || {
+        words[HEAD..].as_chunks::<WORDS>().0.iter().map(|site| site.each_ref().map(|word| word.load(Ordering::Relaxed)))
+    };
     let is_there = |[at, low, high]: [u32; WORDS]| {
         let bytes = bytes([low, high]);
         let insn = NondetInsn::at(&bytes);
@@ -96,16 +98,6 @@ pub(super) fn recall(
 
 fn bytes(halves: [u32; 2]) -> [u8; SAVED_BYTES] {
     (u64::from(halves[0]) | u64::from(halves[1]) << 32).to_le_bytes()
-}
-
-trait Words {
-    fn each_word(&self) -> [u32; WORDS];
-}
-
-impl Words for [AtomicU32] {
-    fn each_word(&self) -> [u32; WORDS] {
-        core::array::from_fn(|index| self[index].load(Ordering::Relaxed))
-    }
 }
 
 #[cfg(test)]

@@ -184,7 +184,7 @@ mod tests {
         }
         assert_eq!(emulate_cpuid(&leaves, 4, 63)[0] & 0x1F, 0);
         assert_eq!(emulate_cpuid(&leaves, 0, 77), emulate_cpuid(&leaves, 0, 0));
-        assert!(emulate_xgetbv(&leaves) & 3 == 3);
+        assert_eq!(emulate_xgetbv(&leaves) & 3, 3);
     }
 
     #[test]

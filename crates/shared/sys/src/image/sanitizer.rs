@@ -126,7 +126,7 @@ fn dynamic_names(head: &[u8], read: &mut impl FnMut(&mut [u8], usize) -> usize) 
         // What lies past the end of the file stays `DT_NULL`.
         let mut entries = [0; ENTRY_BYTES * ENTRIES_AT_ONCE];
         read(&mut entries, dynamic.offset.checked_add(start)?);
-        for entry in entries.chunks_exact(ENTRY_BYTES) {
+        for entry in entries.as_chunks::<ENTRY_BYTES>().0 {
             let value = number::<8>(entry, 8)? as usize;
             match number::<8>(entry, 0)? {
                 DT_NULL => break 'all,

@@ -59,7 +59,7 @@ fn allowed(program: &str) -> BTreeSet<String> {
         }
         if open.len() == before {
             let loads = processors.into_iter().flat_map(|it| it.loaded);
-            outcomes.insert(loads.chain([b'/']).chain(memory).map(char::from).collect());
+            outcomes.insert(loads.chain(*b"/").chain(memory).map(char::from).collect());
         }
     }
     outcomes

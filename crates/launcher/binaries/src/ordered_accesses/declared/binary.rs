@@ -1,6 +1,6 @@
 //! An executable or library as the search for atomic accesses needs it: its functions, and which data can change.
 
-use object::elf::{PF_W, PT_GNU_RELRO, PT_LOAD};
+use object::elf::{PF_W, PT_GNU_RELRO, PT_LOAD, ProgramFlags, ProgramType};
 use object::read::elf::ProgramHeader;
 use object::{LittleEndian, Object, ObjectSection, ObjectSymbol, SectionKind, SymbolKind};
 use relive_debuginfo::locate::listed_functions;
@@ -31,14 +31,14 @@ pub(super) struct Code<'a> {
 impl<'a> Binary<'a> {
     pub(super) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let elf = ElfBytes::parse(bytes).ok()?;
-        let segments = |kind: u32, flags: u32| -> Vec<Range<u64>> {
+        let segments = |kind: ProgramType, flags: ProgramFlags| -> Vec<Range<u64>> {
             let headers = elf.elf_program_headers().iter();
             let wanted =
-                headers.filter(|it| it.p_type(LittleEndian) == kind && it.p_flags(LittleEndian) & flags == flags);
+                headers.filter(|it| it.p_type(LittleEndian) == kind && it.p_flags(LittleEndian).contains(flags));
             wanted.map(|it| span(it.p_vaddr(LittleEndian), it.p_memsz(LittleEndian))).collect()
         };
         let writable = segments(PT_LOAD, PF_W);
-        let mut protected = segments(PT_GNU_RELRO, 0);
+        let mut protected = segments(PT_GNU_RELRO, ProgramFlags(0));
         protected.extend(elf.section_by_name(".got.plt").map(|section| span(section.address(), section.size())));
         Some(Self { bytes, elf, writable, protected })
     }

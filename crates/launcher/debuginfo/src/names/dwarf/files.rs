@@ -6,8 +6,8 @@
 
 use super::Slice;
 use crate::names::elf::{self, Elf};
+use gimli::{DebugInfoOffset, SectionId, Unit, UnitHeader, UnitType};
 use gimli::{DebugTypeSignature, Dwarf, DwarfPackageSections, DwarfSections, DwoId, EndianSlice, LittleEndian};
-use gimli::{SectionId, Unit, UnitHeader, UnitSectionOffset, UnitType};
 use object::{Object, ObjectSection};
 use std::cell::OnceCell;
 use std::collections::HashMap;
@@ -68,10 +68,7 @@ impl Splits {
     /// The path that `skeleton` has for its `.dwo` file.
     pub(super) fn path_of<'a>(own: &Dwarf<Slice<'a>>, skeleton: &Unit<Slice<'a>>) -> Option<PathBuf> {
         let name = own.attr_string(skeleton, skeleton.dwo_name().ok()??).ok()?;
-        Some(
-            Path::new(&*skeleton.comp_dir.map(|it| it.to_string_lossy()).unwrap_or_default())
-                .join(&*name.to_string_lossy()),
-        )
+        Some(Path::new(&*skeleton.comp_dir.map_or_default(|it| it.to_string_lossy())).join(&*name.to_string_lossy()))
     }
 
     fn in_package<'a>(&'a self, own: &Dwarf<Slice<'a>>, id: DwoId) -> Option<Dwarf<Slice<'a>>> {
@@ -141,13 +138,16 @@ impl<'a> File<'a> {
         Self { dwarf, kind, sections, headers: OnceCell::new(), signatures: OnceCell::new() }
     }
 
-    /// The offset in the module of an offset in this file.
-    pub(super) fn offset(&self, within: UnitSectionOffset) -> usize {
-        let first = if let Kind::Split(index) = self.kind { 2 * index + 2 } else { 0 };
-        match within {
-            UnitSectionOffset::DebugInfoOffset(offset) => first * SECTION_BYTES + offset.0 % SECTION_BYTES,
-            UnitSectionOffset::DebugTypesOffset(offset) => (first + 1) * SECTION_BYTES + offset.0 % SECTION_BYTES,
-        }
+    /// The offset in the module of an offset in this file's `.debug_info`.
+    pub(super) fn offset(&self, within: DebugInfoOffset) -> usize {
+        let section = if let Kind::Split(index) = self.kind { 2 * index + 2 } else { 0 };
+        section * SECTION_BYTES + within.0 % SECTION_BYTES
+    }
+
+    /// The offset in the module of a unit of this file. Those of `.debug_types` come after those of `.debug_info`.
+    pub(super) fn start_of(&self, unit: &UnitHeader<Slice<'a>>) -> usize {
+        let before = if unit.section() == SectionId::DebugTypes { SECTION_BYTES } else { 0 };
+        before + self.offset(DebugInfoOffset(unit.offset().0))
     }
 
     /// Its units, in the order of their offsets.
@@ -160,14 +160,14 @@ impl<'a> File<'a> {
 
     /// The index of the unit around `offset`.
     pub(super) fn index_of(&self, offset: usize) -> Option<usize> {
-        self.headers().partition_point(|header| self.offset(header.offset()) <= offset).checked_sub(1)
+        self.headers().partition_point(|header| self.start_of(header) <= offset).checked_sub(1)
     }
 
     /// The offset of the type with this `signature`.
     pub(super) fn type_named(&self, signature: DebugTypeSignature) -> Option<usize> {
         let of_unit = |header: &UnitHeader<Slice<'a>>| match header.type_() {
             UnitType::Type { type_signature, type_offset } | UnitType::SplitType { type_signature, type_offset } => {
-                Some((type_signature, self.offset(header.offset()).checked_add(type_offset.0)?))
+                Some((type_signature, self.start_of(header).checked_add(type_offset.0)?))
             }
             _ => None,
         };

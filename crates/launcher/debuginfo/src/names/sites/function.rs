@@ -57,7 +57,7 @@ pub(super) fn normal(path: &str) -> PathBuf {
 fn file_of(entry: &Entry<'_>, number: u64) -> Option<PathBuf> {
     let unit = entry.unit_ref();
     let header = entry.unit.line_program.as_ref()?.header();
-    let folder = unit.comp_dir.map(|folder| folder.to_string_lossy()).unwrap_or_default();
+    let folder = unit.comp_dir.map_or_default(|folder| folder.to_string_lossy());
     Some(normal(&units::path_of(unit, header, header.file(number)?, &folder)?))
 }
 

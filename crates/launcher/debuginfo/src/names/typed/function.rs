@@ -146,7 +146,7 @@ impl<'t, 'c> Function<'t, 'c> {
 
     /// Describes an access of `bytes` bytes through `pointer`.
     pub(super) fn accessed(&self, pointer: Option<Pointer>, address: Option<u64>, bytes: usize, own: bool) -> Accessed {
-        let leaf = pointer.map(|pointer| pointer.leaf(self.typing, bytes)).unwrap_or_default();
+        let leaf = pointer.map_or_default(|pointer| pointer.leaf(self.typing, bytes));
         let member = leaf.member.map(|(name, byte)| Variable::Member(name, byte));
         let own = own && leaf.shared < Shared::Atomic;
         Accessed { variables: [member, address.map(Variable::At)], shared: leaf.shared, own }

@@ -42,6 +42,7 @@ impl Location {
         }
         let constant = match context.entries.inherited(variable, gimli::DW_AT_const_value).map(|(_, value)| value) {
             Some(AttributeValue::Block(bytes)) => Some(Object::known(&bytes)),
+            Some(AttributeValue::Data16(value)) => Some(Object::known(&value.to_le_bytes())),
             Some(AttributeValue::Sdata(number)) => Some(Object::known(&number.to_le_bytes())),
             other => other.and_then(|value| value.udata_value()).map(|number| Object::known(&number.to_le_bytes())),
         };

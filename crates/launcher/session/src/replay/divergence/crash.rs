@@ -58,6 +58,6 @@ impl ReportContext<'_> {
         let pid = self.shared.turns().get(thread as usize).map_or(0, |slot| slot.pid.load(Relaxed));
         // `call_site` describes the byte before its argument.
         let place = self.symbolizer_of(pid).call_site(instruction.saturating_add(1));
-        signals::name(signal.cast_signed()) + &place.map(|place| format!(" at {place}")).unwrap_or_default()
+        signals::name(signal.cast_signed()) + &place.map_or_default(|place| format!(" at {place}"))
     }
 }

@@ -82,7 +82,7 @@ impl Symbolizer {
     fn words(&self, stack: u64) -> Vec<u64> {
         let mut bytes = vec![0; STACK_WORDS * 8];
         let read = self.memory.as_ref().and_then(|memory| memory.read_at(&mut bytes, stack).ok()).unwrap_or(0);
-        bytes[..read].chunks_exact(8).map(|word| u64::from_le_bytes(word.try_into().unwrap_or_default())).collect()
+        bytes[..read].as_chunks::<8>().0.iter().map(|&word| u64::from_le_bytes(word)).collect()
     }
 
     /// A near call (`E8` or `FF /2`) ends right before `address`, in code of the program.
@@ -143,7 +143,7 @@ fn without_parameters(function: &str) -> String {
 /// Whether `path` is libc, the dynamic loader, the C++ runtime or relive's runtime. A frame there is less informative
 /// than its caller.
 fn is_system(path: &Path) -> bool {
-    let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    let name = path.file_name().map_or_default(|name| name.to_string_lossy().into_owned());
     let system = ["libc.so", "libc-", "ld-linux", "libpthread", "libstdc++", "libgcc_s"];
     !path.is_absolute() || is_runtime(path) || system.iter().any(|prefix| name.starts_with(prefix))
 }

@@ -298,15 +298,18 @@ trampoline!(private runtime_stack locking, before_locking, after);
 
 detour!(
     /// `fcntl`
-    fcntl, before_control
+    fcntl,
+    before_control
 );
 detour!(
     /// `fcntl64`
-    fcntl64, before_control
+    fcntl64,
+    before_control
 );
 detour!(
     /// `__fcntl`
-    __fcntl, before_control
+    __fcntl,
+    before_control
 );
 
 unsafe extern "C" fn before_request(_: usize, request: usize, _: usize, _: usize, _: usize, _pc: usize) -> usize {
@@ -323,5 +326,6 @@ trampoline!(private runtime_stack asking, before_asking, after);
 
 detour!(
     /// `ioctl`
-    ioctl, before_request
+    ioctl,
+    before_request
 );

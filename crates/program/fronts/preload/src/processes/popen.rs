@@ -44,11 +44,15 @@ struct Actions([u64; 10]);
 
 front!(
     /// `popen`
-    popen, 2, popen_front
+    popen,
+    2,
+    popen_front
 );
 front!(
     /// `_IO_popen`
-    _IO_popen, 2, popen_front
+    _IO_popen,
+    2,
+    popen_front
 );
 
 fn fail(error: c_int) -> Object {
@@ -136,7 +140,9 @@ fn keep(stream: Object, pid: c_int) -> Result<(), c_int> {
 
 front!(
     /// `pclose`
-    pclose, 1, pclose_front
+    pclose,
+    1,
+    pclose_front
 );
 
 unsafe extern "C" fn pclose_front(stream: Object, _pc: usize) -> c_int {

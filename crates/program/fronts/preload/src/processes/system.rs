@@ -32,11 +32,15 @@ fn pointer<T>(value: &mut T) -> Object {
 
 front!(
     /// `system`
-    system, 1, system_front
+    system,
+    1,
+    system_front
 );
 front!(
     /// `__libc_system`
-    __libc_system, 1, system_front
+    __libc_system,
+    1,
+    system_front
 );
 
 unsafe extern "C" fn system_front(command: *const c_char, pc: usize) -> c_int {

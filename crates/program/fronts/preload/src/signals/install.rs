@@ -48,11 +48,15 @@ fn ours() -> usize {
 
 front!(
     /// `sigaction`
-    sigaction, 3, sigaction_front
+    sigaction,
+    3,
+    sigaction_front
 );
 front!(
     /// `__sigaction`
-    __sigaction, 3, sigaction_front
+    __sigaction,
+    3,
+    sigaction_front
 );
 
 unsafe extern "C" fn sigaction_front(number: c_int, new: *const Action, old: *mut Action, _pc: usize) -> c_int {
@@ -187,25 +191,37 @@ unsafe extern "C" fn sigset_front(number: c_int, handler: usize, _pc: usize) -> 
 
 front!(
     /// `signal`
-    signal, 2, signal_front
+    signal,
+    2,
+    signal_front
 );
 front!(
     /// `bsd_signal`
-    bsd_signal, 2, signal_front
+    bsd_signal,
+    2,
+    signal_front
 );
 front!(
     /// `ssignal`
-    ssignal, 2, signal_front
+    ssignal,
+    2,
+    signal_front
 );
 front!(
     /// `sysv_signal`
-    sysv_signal, 2, sysv_signal_front
+    sysv_signal,
+    2,
+    sysv_signal_front
 );
 front!(
     /// `__sysv_signal`
-    __sysv_signal, 2, sysv_signal_front
+    __sysv_signal,
+    2,
+    sysv_signal_front
 );
 front!(
     /// `sigset`
-    sigset, 2, sigset_front
+    sigset,
+    2,
+    sigset_front
 );

@@ -54,7 +54,9 @@ fn change(pc: usize, effect: impl FnOnce() -> c_int) -> c_int {
 
 front!(
     /// `sigprocmask`
-    sigprocmask, 3, process_mask
+    sigprocmask,
+    3,
+    process_mask
 );
 
 unsafe extern "C" fn process_mask(how: c_int, new: Object, old: Object, pc: usize) -> c_int {
@@ -66,7 +68,9 @@ unsafe extern "C" fn process_mask(how: c_int, new: Object, old: Object, pc: usiz
 
 front!(
     /// `pthread_sigmask`
-    pthread_sigmask, 3, thread_mask
+    pthread_sigmask,
+    3,
+    thread_mask
 );
 
 unsafe extern "C" fn thread_mask(how: c_int, new: Object, old: Object, pc: usize) -> c_int {

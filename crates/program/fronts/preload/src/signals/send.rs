@@ -111,11 +111,13 @@ unsafe extern "C" fn raise_and_wait(number: c_int) -> c_int {
 
 detour!(
     /// `raise`
-    raise, before_raise
+    raise,
+    before_raise
 );
 detour!(
     /// `gsignal`
-    gsignal, before_raise
+    gsignal,
+    before_raise
 );
 
 /// Like [`send`], for calls that return -1 and set `errno`.
@@ -133,7 +135,9 @@ fn thread_of(handle: usize) -> Target {
 
 front!(
     /// `pthread_kill`
-    pthread_kill, 2, thread_kill
+    pthread_kill,
+    2,
+    thread_kill
 );
 
 unsafe extern "C" fn thread_kill(handle: usize, number: c_int, pc: usize) -> c_int {
@@ -143,7 +147,9 @@ unsafe extern "C" fn thread_kill(handle: usize, number: c_int, pc: usize) -> c_i
 
 front!(
     /// `pthread_sigqueue`
-    pthread_sigqueue, 3, thread_queue
+    pthread_sigqueue,
+    3,
+    thread_queue
 );
 
 unsafe extern "C" fn thread_queue(handle: usize, number: c_int, value: Object, pc: usize) -> c_int {
@@ -154,7 +160,9 @@ unsafe extern "C" fn thread_queue(handle: usize, number: c_int, value: Object, p
 
 front!(
     /// `kill`
-    kill, 2, kill_front
+    kill,
+    2,
+    kill_front
 );
 
 unsafe extern "C" fn kill_front(pid: c_int, number: c_int, pc: usize) -> c_int {
@@ -166,7 +174,9 @@ unsafe extern "C" fn kill_front(pid: c_int, number: c_int, pc: usize) -> c_int {
 
 front!(
     /// `killpg`
-    killpg, 2, group_front
+    killpg,
+    2,
+    group_front
 );
 
 unsafe extern "C" fn group_front(group: c_int, number: c_int, pc: usize) -> c_int {
@@ -178,7 +188,9 @@ unsafe extern "C" fn group_front(group: c_int, number: c_int, pc: usize) -> c_in
 
 front!(
     /// `tgkill`
-    tgkill, 3, tgkill_front
+    tgkill,
+    3,
+    tgkill_front
 );
 
 unsafe extern "C" fn tgkill_front(pid: c_int, tid: c_int, number: c_int, pc: usize) -> c_int {
@@ -191,7 +203,9 @@ unsafe extern "C" fn tgkill_front(pid: c_int, tid: c_int, number: c_int, pc: usi
 
 front!(
     /// `sigqueue`
-    sigqueue, 3, queue_front
+    sigqueue,
+    3,
+    queue_front
 );
 
 unsafe extern "C" fn queue_front(pid: c_int, number: c_int, value: Object, pc: usize) -> c_int {

@@ -138,11 +138,15 @@ pub(super) fn event(kind: Kind, stream: File, pc: usize) {
 
 front!(
     /// `flockfile`
-    flockfile, 1, flockfile_front
+    flockfile,
+    1,
+    flockfile_front
 );
 front!(
     /// `_IO_flockfile`
-    _IO_flockfile, 1, flockfile_front
+    _IO_flockfile,
+    1,
+    flockfile_front
 );
 
 unsafe extern "C" fn flockfile_front(stream: File, pc: usize) {
@@ -155,11 +159,15 @@ unsafe extern "C" fn flockfile_front(stream: File, pc: usize) {
 
 front!(
     /// `funlockfile`
-    funlockfile, 1, funlockfile_front
+    funlockfile,
+    1,
+    funlockfile_front
 );
 front!(
     /// `_IO_funlockfile`
-    _IO_funlockfile, 1, funlockfile_front
+    _IO_funlockfile,
+    1,
+    funlockfile_front
 );
 
 unsafe extern "C" fn funlockfile_front(stream: File, pc: usize) {
@@ -172,11 +180,15 @@ unsafe extern "C" fn funlockfile_front(stream: File, pc: usize) {
 
 front!(
     /// `ftrylockfile`
-    ftrylockfile, 1, ftrylockfile_front
+    ftrylockfile,
+    1,
+    ftrylockfile_front
 );
 front!(
     /// `_IO_ftrylockfile`
-    _IO_ftrylockfile, 1, ftrylockfile_front
+    _IO_ftrylockfile,
+    1,
+    ftrylockfile_front
 );
 
 unsafe extern "C" fn ftrylockfile_front(stream: File, pc: usize) -> c_int {

@@ -28,7 +28,8 @@ const CLOCK_KIND_BITS: u32 = 3;
 
 detour!(
     /// `pthread_getcpuclockid`
-    pthread_getcpuclockid, choose_cpu_clock
+    pthread_getcpuclockid,
+    choose_cpu_clock
 );
 
 /// An older serial trace has counted the ticks of libc's function, so that must run as the program's own code does.
@@ -53,7 +54,9 @@ unsafe extern "C" fn cpu_clock(handle: usize, clock: *mut c_int, pc: usize) -> c
 
 front!(
     /// `pthread_gettid_np`
-    pthread_gettid_np, 1, thread_id
+    pthread_gettid_np,
+    1,
+    thread_id
 );
 
 unsafe extern "C" fn thread_id(handle: usize, pc: usize) -> c_int {

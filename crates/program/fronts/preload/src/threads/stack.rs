@@ -94,7 +94,9 @@ pub(super) unsafe fn give(child: &Thread, stack: Stack, attributes: Object) -> u
 
 front!(
     /// `pthread_getattr_np`
-    pthread_getattr_np, 2, attributes_of
+    pthread_getattr_np,
+    2,
+    attributes_of
 );
 
 unsafe extern "C" fn attributes_of(handle: usize, attributes: Object, _pc: usize) -> c_int {

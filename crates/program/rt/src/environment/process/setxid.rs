@@ -20,7 +20,7 @@ const PID_BIT: u32 = 32;
 /// Applies `step` to this process's count of broadcasting threads.
 fn count(step: impl Fn(u64) -> u64) {
     let process = u64::from(control::pid()) << PID_BIT;
-    let _ = CALLERS.fetch_update(Ordering::SeqCst, Ordering::Relaxed, |found| {
+    let _ = CALLERS.try_update(Ordering::SeqCst, Ordering::Relaxed, |found| {
         let callers = if found >> PID_BIT == process >> PID_BIT { found - process } else { 0 };
         Some(process | step(callers))
     });

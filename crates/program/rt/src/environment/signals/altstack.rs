@@ -94,8 +94,8 @@ pub(crate) unsafe fn sigaltstack(pointer: Option<usize>, arguments: &[usize; 6])
     }
     let [begin, flags, bytes] = stack;
     let mut encoded = [0; size_of::<Stack>()];
-    for (to, word) in encoded.chunks_exact_mut(size_of::<u64>()).zip([begin, flags | ON_STACK, bytes]) {
-        to.copy_from_slice(&word.to_le_bytes());
+    for (to, word) in encoded.as_chunks_mut::<8>().0.iter_mut().zip([begin, flags | ON_STACK, bytes]) {
+        *to = word.to_le_bytes();
     }
     if old == 0 || checked_memory::write(old, &encoded) { 0 } else { EFAULT }
 }

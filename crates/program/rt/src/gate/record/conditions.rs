@@ -41,7 +41,7 @@ pub fn tracked(condition: &ObjectClock, kind: Kind) {
     thread.tally[kind.family() as usize].update(|count| count + 1);
     prepare(thread);
     let base = thread.clock_base();
-    let (Ok(clock) | Err(clock)) = condition.clock.fetch_update(AcqRel, Relaxed, |clock| Some(stamp(base, clock).time));
+    let (Ok(clock) | Err(clock)) = condition.clock.try_update(AcqRel, Relaxed, |clock| Some(stamp(base, clock).time));
     let time = stamp(base, clock).time;
     if base > thread.clock() || !is_implied(thread, condition, clock) {
         store_object_clock(thread, base, clock);

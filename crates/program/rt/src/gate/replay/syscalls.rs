@@ -265,7 +265,10 @@ pub fn output_differs(recorded: u32, found: u32, cause: u32) {
     let (expected, found) = (u64::from(recorded), u64::from(found));
     let pc = trampoline::caller();
     let info = DivergenceInfo { cause, thread: index, did: None, event, expected, found, pc, object: 0 };
-    if cause == cause::OUTPUT { divergence::diverge(info) } else { divergence::diverge_nonfatal(info) }
+    if cause == cause::OUTPUT {
+        divergence::diverge(info);
+    }
+    divergence::diverge_nonfatal(info);
 }
 
 /// Reports a divergence: memory cannot be mapped at its recorded address.

@@ -206,7 +206,7 @@ pub fn wait_for_time(own: &TurnSlot, index: u32, time: u64, early: EarlyWake<'_>
         // A thread created during the scan may have been skipped, so rescan if there was one.
         if !waited && control.created_count.load(Ordering::Acquire) == births {
             // A skipped diverged thread may still block the next event, so no safe timestamp is returned then.
-            return Some(safe).filter(|_| !passed);
+            return (!passed).then_some(safe);
         }
     }
 }

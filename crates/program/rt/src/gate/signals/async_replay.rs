@@ -380,9 +380,9 @@ impl Breakpoint {
         let lead = self.lead_code.as_chunks_mut::<8>().0.iter_mut().zip(&survey.lead_code);
         code.chain(lead).for_each(|(bytes, word)| *bytes = load(word).to_le_bytes());
         self.range_count = (load(&survey.range_count) as usize).min(RANGES);
-        for index in 0..self.range_count {
+        for (index, range) in survey.ranges[..self.range_count].iter().enumerate() {
             // SAFETY: `saved` is the table's own mapping, used under the table's lock.
-            unsafe { (*self.saved).ranges[index] = [0, 1].map(|i| load(&survey.ranges[index][i])) };
+            unsafe { (*self.saved).ranges[index] = range.each_ref().map(load) };
         }
     }
 

@@ -33,7 +33,7 @@ impl Registry {
 
     /// The first thread state of each non-empty bucket.
     pub(super) fn firsts(&self) -> impl Iterator<Item = *const Thread> {
-        self.used.iter().zip(self.buckets.chunks_exact(64)).flat_map(|(&bits, buckets)| {
+        self.used.iter().zip(self.buckets.as_chunks::<64>().0.iter()).flat_map(|(&bits, buckets)| {
             let rests = core::iter::successors(Some(bits), |rest| Some(rest & rest.wrapping_sub(1)));
             rests.take_while(|&rest| rest != 0).map(|rest| buckets[rest.trailing_zeros() as usize])
         })

@@ -61,7 +61,7 @@ pub(super) fn code_with(file: &[u8], offset: usize) -> Option<Range<usize>> {
 pub(super) fn around(file: &[u8], address: usize) -> (Option<Range<usize>>, usize) {
     let mut next = usize::MAX;
     let found = tables(file).find_map(|[at, length]| {
-        let symbols = file.get(at..at.checked_add(length)?)?.chunks_exact(SYMBOL_BYTES);
+        let symbols = file.get(at..at.checked_add(length)?)?.as_chunks::<SYMBOL_BYTES>().0.iter();
         let ranges = symbols.filter(|symbol| symbol[4] & 15 == FUNCTION).filter_map(|symbol| {
             let (start, length) = (number(symbol, 8, 8)?, number(symbol, 16, 8)?);
             if start > address {
@@ -83,7 +83,7 @@ pub fn each_function(file: &[u8], prefixes: &[&[u8]], mut visit: impl FnMut(&[u8
     let is_table = |section: &usize| number(file, section + 4, 4).is_some_and(|kind| TABLES.contains(&kind));
     for table in sections(file).filter(is_table) {
         let names = number(file, table + 40, 4).and_then(section).and_then(content).unwrap_or_default();
-        let function = |symbol: &[u8]| {
+        let function = |symbol: &[u8; SYMBOL_BYTES]| {
             let name = names.get(number(symbol, 0, 4)?..)?;
             prefixes.iter().find(|prefix| name.starts_with(prefix))?;
             // Section 0 stands for an undefined symbol.
@@ -96,7 +96,7 @@ pub fn each_function(file: &[u8], prefixes: &[&[u8]], mut visit: impl FnMut(&[u8
                 start..start.checked_add(number(symbol, 16, 8)?)?,
             ))
         };
-        let symbols = content(table).unwrap_or_default().chunks_exact(SYMBOL_BYTES);
+        let symbols = content(table).unwrap_or_default().as_chunks::<SYMBOL_BYTES>().0.iter();
         for (name, offsets) in symbols.filter(|symbol| symbol[4] & 15 == FUNCTION).filter_map(function) {
             visit(name, offsets);
         }

@@ -8,11 +8,15 @@ const DYNAMIC_SYMBOLS: u64 = 11;
 
 /// The dynamic symbol table and its strings.
 fn tables(file: &[u8]) -> Option<[&[u8]; 2]> {
-    let headers =
-        file.get(number::<8>(file, 40)? as usize..)?.chunks_exact(SECTION_BYTES).take(number::<2>(file, 60)? as usize);
+    let headers = file
+        .get(number::<8>(file, 40)? as usize..)?
+        .as_chunks::<SECTION_BYTES>()
+        .0
+        .iter()
+        .take(number::<2>(file, 60)? as usize);
     let contents =
         |header: &[u8]| file.get(number::<8>(header, 24)? as usize..)?.get(..number::<8>(header, 32)? as usize);
-    let symbols = headers.clone().find(|header| number::<4>(header, 4) == Some(DYNAMIC_SYMBOLS))?;
+    let symbols = headers.clone().find(|&header| number::<4>(header, 4) == Some(DYNAMIC_SYMBOLS))?;
     let strings = headers.clone().nth(number::<4>(symbols, 40)? as usize)?;
     Some([contents(symbols)?, contents(strings)?])
 }
@@ -20,7 +24,7 @@ fn tables(file: &[u8]) -> Option<[&[u8]; 2]> {
 /// The names of the symbols that the file imports.
 pub fn imports(file: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
     let [symbols, strings] = tables(file).unwrap_or_default();
-    let undefined = symbols.chunks_exact(SYMBOL_BYTES).filter(|symbol| number::<2>(symbol, 6) == Some(0));
+    let undefined = symbols.as_chunks::<SYMBOL_BYTES>().0.iter().filter(|&symbol| number::<2>(symbol, 6) == Some(0));
     undefined.filter_map(move |symbol| strings.get(number::<4>(symbol, 0)? as usize..)?.split(|&byte| byte == 0).next())
 }
 

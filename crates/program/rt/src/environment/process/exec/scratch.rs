@@ -161,8 +161,8 @@ pub(super) fn each_pointer(list: usize, mut visit: impl FnMut(usize, usize) -> b
         if !checked_memory::read(here, part) {
             return None;
         }
-        for word in part.chunks_exact(size_of::<usize>()) {
-            let word = word.try_into().map_or(0, usize::from_le_bytes);
+        for word in part.as_chunks::<8>().0 {
+            let word = usize::from_le_bytes(*word);
             if word == 0 || !visit(count, word) {
                 return Some(count);
             }
