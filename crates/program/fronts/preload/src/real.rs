@@ -47,7 +47,12 @@ impl Real {
 
     /// Resolves the function. The address stays 0 if libc does not have it.
     pub(crate) fn look_up_if_present(&self) {
-        self.address.store(self.find(), Ordering::Relaxed);
+        let found = self.find();
+        self.address.store(found, Ordering::Relaxed);
+        if found == 0 {
+            // The program's `dlerror` would return the failure. A lookup that succeeds clears it.
+            next_symbol(c"dlerror", None);
+        }
     }
 
     /// Stores an address that was resolved by other means.
