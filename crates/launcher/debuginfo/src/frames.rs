@@ -3,10 +3,12 @@
 
 mod machines;
 mod origin;
+mod rust;
 
 use crate::names::{Frame, base_name};
 pub use machines::VirtualMachine;
 pub use origin::{is_dependency, is_system, is_system_module};
+pub use rust::rust_path;
 
 /// Where the name of a lock ends and its private members begin, in glibc, libstdc++, libc++ and Rust's std.
 const PRIVATE_MEMBERS: [&str; 8] = [".__", "._M_", "._IO_", "._flags", ".inner.", ".futex", ".state.v", ".v.value"];
@@ -66,9 +68,12 @@ fn is_part(before: &str, from: &str) -> bool {
 /// The shortest form of a function name: no parameters or template arguments, followed by `()`.
 pub fn short(name: &str) -> String {
     let plain = plain(name);
+    if let Some(path) = rust_path(&plain) {
+        return path + "()";
+    }
     let mut text = String::new();
     let mut depth = 0usize;
-    // `operator<` and `operator<<` are not templates, nor is Java's `a.<init>`. A name that begins with `<` (Rust) is kept whole.
+    // `operator<` and `operator<<` are not templates, nor are Java's `a.<init>` and Python's `<module>`.
     let bare = !plain.contains("operator") && !plain.starts_with('<') && !plain.contains(".<");
     let mut previous = ' ';
     for letter in plain.chars() {
@@ -80,8 +85,7 @@ pub fn short(name: &str) -> String {
         }
         previous = letter;
     }
-    // Removing the arguments of a Rust `spawn::<T>` leaves a stray `::`.
-    text.replace("::::", "::").trim_end_matches("::").to_owned() + "()"
+    text + "()"
 }
 
 /// The function, or the module and offset of a frame without one.

@@ -2,7 +2,7 @@
 
 use crate::process::{NativeThread, Process, receiver};
 use crate::{Lock, LockState, LockWord, LogicalThread, Role, Wait};
-use relive_debuginfo::frames::{is_dependency, is_system};
+use relive_debuginfo::frames::{is_dependency, is_system, rust_path};
 use relive_debuginfo::names::Frame;
 use relive_debuginfo::stacks::RawModule;
 use std::collections::HashMap;
@@ -17,8 +17,10 @@ const IS_RUNNING: u64 = 0b1;
 const IS_RUNNING_OR_NOTIFIED: u64 = 0b101;
 const IS_COMPLETE: u64 = 0b10;
 
+/// `is_wanted` gets the path of each function. Its generic arguments could name any other function.
 fn has_frame(stack: &[Frame], is_wanted: impl Fn(&str) -> bool) -> bool {
-    stack.iter().filter_map(|frame| frame.function.as_deref()).any(is_wanted)
+    let mut names = stack.iter().filter_map(|frame| frame.function.as_deref());
+    names.any(|name| is_wanted(rust_path(name).as_deref().unwrap_or(name)))
 }
 
 /// The mutex for which `thread` waits, if it does.

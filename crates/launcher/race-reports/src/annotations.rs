@@ -15,8 +15,7 @@
 
 use crate::report::{Access, Object, Race};
 use crate::rule_file;
-use crate::suppressions::matches;
-use relive_debuginfo::frames;
+use crate::suppressions::{matches, names_of};
 use relive_debuginfo::names::Frame;
 use std::fmt;
 
@@ -125,7 +124,7 @@ impl Annotation {
 
 fn is_function(pattern: &str, frame: &Frame) -> bool {
     let Some(name) = frame.function.as_deref() else { return false };
-    matches(pattern, name) || matches(pattern, &frames::plain(name))
+    names_of(name).any(|name| matches(pattern, &name))
 }
 
 /// Matches `file:line`. The pattern is anchored at the end, so the whole line number must match.

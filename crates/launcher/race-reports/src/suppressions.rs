@@ -156,7 +156,7 @@ impl Rule {
         let is = |text: &str| matches(&self.pattern, text);
         let frame = |frame: &Frame| {
             let function = frame.function.as_deref();
-            function.is_some_and(|name| is(name) || is(&frames::plain(name)))
+            function.is_some_and(|name| names_of(name).any(|name| is(&name)))
                 || frame.file.as_deref().is_some_and(is)
                 || frame.module.as_deref().is_some_and(is)
                 || is(&frames::short_location(frame))
@@ -174,6 +174,11 @@ impl Rule {
     }
 }
 
+/// The forms of a function's name that a pattern may match, from the longest to the shortest.
+pub(crate) fn names_of(function: &str) -> impl Iterator<Item = String> {
+    [function.to_owned(), frames::plain(function)].into_iter().chain(frames::rust_path(function))
+}
+
 /// Suggests the narrowest rule that hides the race of these two accesses on this variable. `None` if both stacks have
 /// only system library frames, which all code calls, and there is no variable.
 pub(crate) fn suggestion(stacks: [&[Frame]; 2], variable: Option<&str>) -> Option<String> {
@@ -183,7 +188,7 @@ pub(crate) fn suggestion(stacks: [&[Frame]; 2], variable: Option<&str>) -> Optio
     // `race_top` hides only the function's own accesses, while `race` also hides everything that it calls.
     let itself = |side: &&Side<'_>| side.kind == RuleKind::RaceTop;
     let named = |side: &Side<'_>| {
-        let name = frames::plain(side.frame.function.as_deref()?);
+        let name = names_of(side.frame.function.as_deref()?).last()?;
         // Every C++ lambda is an `operator()`.
         (name != "operator()" && !is_main(&name)).then(|| rule(side.kind, &name))
     };

@@ -178,13 +178,13 @@ impl Names {
 
     /// The frames of the instruction at `address` in `group`.
     pub(crate) fn positions(&self, group: u32, address: u64) -> Vec<Frame> {
-        self.symbols_of.get(&group).map(|&index| self.symbols[index].positions(address)).unwrap_or_default()
+        self.symbols_of.get(&group).map_or_default(|&index| self.symbols[index].positions(address))
     }
 
     /// Whether `group` has waited in tokio's scheduler.
     pub(crate) fn has_tokio(&self, group: u32) -> bool {
         let mut frames = self.sites.iter().filter(|site| site.group == group).flat_map(|site| &site.frames);
-        frames.any(|frame| frame.function.as_ref().is_some_and(|name| name.starts_with("tokio::runtime::")))
+        frames.any(|frame| frames::function(frame).starts_with("tokio::runtime::"))
     }
 
     fn intern(&mut self, frame: Frame, text: String) -> u32 {
@@ -216,9 +216,7 @@ impl Names {
             Class::Syscall => {
                 relive_syscall_table::find(number as usize).map_or_else(|| number.to_string(), |it| it.name.to_owned())
             }
-            Class::MpiFunction => {
-                relive_mpi_table::find_by_id(number as u32).map(|entry| entry.to_string()).unwrap_or_default()
-            }
+            Class::MpiFunction => relive_mpi_table::find_by_id(number as u32).map_or_default(|entry| entry.to_string()),
             _ => printable(self.variable(timeline, object).unwrap_or_else(|| {
                 let argument = self.place(object.first_use.1).and_then(Place::source).and_then(argument_in);
                 format!("{}@{number:#x}", argument.unwrap_or_default()).trim_start_matches('@').to_owned()

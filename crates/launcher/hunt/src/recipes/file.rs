@@ -7,7 +7,7 @@ use relive_debuginfo::names::{Frame, base_name};
 use relive_timeline::printable;
 use relive_trace::reader::checksum;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};
@@ -163,6 +163,7 @@ pub(crate) enum Further {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Place {
+    #[serde(deserialize_with = "shortened")]
     pub(crate) function: String,
     /// The name of the source file, without its folder.
     pub(crate) file: Option<String>,
@@ -171,6 +172,12 @@ pub(crate) struct Place {
     pub(crate) offset: u32,
     /// A hash of the line without its blanks.
     pub(crate) text: Option<u32>,
+}
+
+/// Recipes of older releases have the names of Rust's methods with their generic arguments.
+fn shortened<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    let function = String::deserialize(from)?;
+    Ok(frames::rust_path(&function).unwrap_or(function))
 }
 
 impl Place {
@@ -308,6 +315,13 @@ mod tests {
             let recipe = Recipe::parse(edited.as_bytes()).unwrap();
             assert_eq!(serde_json::to_string_pretty(&recipe).unwrap(), text.trim_end());
         }
+    }
+
+    #[test]
+    fn a_stored_method_of_rust_gets_the_name_that_a_place_has_now() {
+        let stored = r#"{"function": "<a::B<T> as c::D>::e()", "file": null, "line": null, "offset": 0, "text": null}"#;
+        let function = serde_json::from_str::<super::Place>(stored).unwrap().function;
+        assert_eq!(function, super::frames::short("<a::B<u8> as c::D>::e::<u16>"));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::loads::{is_move, operand};
 use super::moves::is_in_frame;
 use super::{Class, Classifier, Reason, Shape, shape, takes_order};
 use iced_x86::{FlowControl, Instruction, Mnemonic, Register};
-use relive_debuginfo::frames::plain;
+use relive_debuginfo::frames::short;
 use relive_debuginfo::names::{Frame, Language};
 use relive_sources::{Moves, Sides, is_library};
 use relive_trace::races::queries::Traits;
@@ -98,8 +98,8 @@ impl Classifier<'_> {
     fn is_store(&self, address: u64) -> Option<bool> {
         let frames = self.symbols.positions(address);
         if is_library(&frames[0]) {
-            let function = plain(frames[0].function.as_deref()?);
-            return Some(function.ends_with("::store") || function.ends_with("::atomic_store"));
+            let function = short(frames[0].function.as_deref()?);
+            return Some(function.ends_with("::store()") || function.ends_with("::atomic_store()"));
         }
         let (_, binary) = self.decode(address)?;
         let operation = self.options.sources.operation(binary, &*self.symbols.unit(address)?, &frames[0]).ok()??;

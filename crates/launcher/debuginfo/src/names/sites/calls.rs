@@ -42,6 +42,7 @@ pub struct Export {
 
 /// The scopes and the name of a function, without its generic arguments. The receiver of a method is a scope.
 fn components(name: &str) -> Vec<String> {
+    let name = &frames::rust_path(name).unwrap_or_else(|| name.to_owned());
     // Rust's `<Type as Trait>::method`.
     let of_trait = name.strip_prefix('<').and_then(|rest| rest.rsplit_once(">::"));
     let name = match of_trait {
@@ -310,6 +311,7 @@ mod tests {
         let is = |name, qualified| Name(components(name)).is(qualified);
         assert!(is("Cache::put", "void app::Cache<int>::put<char>(int) const"));
         assert!(is("Cache::drop", "<app::Cache<T> as core::ops::Drop>::drop"));
+        assert!(is("Cache::put", "<app::Cache<u8>>::put::<<app::Key>::new::{closure#0}>"));
         assert!(is("name", "name[abi:cxx11](int)"));
         for name in ["Put", "Cache.Put", "(*Cache).Put", "app.(*Cache).Put"] {
             assert!(is(name, "example.org/app.(*Cache[go.shape.int]).Put"), "{name}");
