@@ -123,7 +123,7 @@ fn each_tokio_task_has_its_await() {
     assert_eq!(report.matches(&line("guilty")).count() + report.matches("likewise task").count(), 2, "{report}");
     // The test's thread, which could have woken the task, has finished by the time of the exit.
     site.run(
-        "cargo test --offline --no-run && cp $(ls -t $(find target/debug/deps -name 'p-*' -executable) | head -1) t",
+        "cargo test --offline --no-run && cp $(ls -t $(find target/debug/build -name 'p-*' -executable) | head -1) t",
     )
     .expect_code(0);
     expect(&site, "relive record -o U ./t; relive locks U", 0, &["task ", &line("is slow"), "Undecided"]);

@@ -64,12 +64,22 @@ impl Tree for Recorded<'_> {
     }
 
     fn has_test_of_cargo_without(&self, code: &str) -> bool {
-        let is_test = |path: &PathBuf| path.parent().is_some_and(|it| it.ends_with("deps") || it.ends_with("examples"));
-        self.members().filter_map(|member| member.program).filter(is_test).any(|path| !has_text(&path, code))
+        let mut programs = self.members().filter_map(|member| member.program);
+        programs.any(|path| is_test_of_cargo(&path) && !has_text(&path, code))
     }
 
     fn has_file(&self, name: &str) -> bool {
         Path::new(name).is_file()
+    }
+}
+
+/// Cargo builds a test as `build/PACKAGE/HASH/out/NAME-HASH`. Its older versions use the folders `deps` and `examples`.
+fn is_test_of_cargo(program: &Path) -> bool {
+    let parts: Vec<_> = program.iter().map(|part| part.to_str().unwrap_or_default()).collect();
+    match parts[..] {
+        [.., "build", _, hash, "out", name] => name.rsplit_once('-').is_some_and(|(_, end)| end == hash),
+        [.., "deps" | "examples", _] => true,
+        _ => false,
     }
 }
 

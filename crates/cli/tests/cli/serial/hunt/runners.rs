@@ -156,6 +156,17 @@ fn a_test_with_its_own_main_counts() {
 }
 
 #[test(full)]
+fn a_test_with_its_own_main_counts_where_cargo_has_built_it() {
+    let sandbox = Sandbox::new();
+    let script = r#"touch lib.rs; echo 'fn main() {}' >stress.rs
+        printf '[workspace]\n[package]\nname = "p"\nedition = "2024"\n[lib]\npath = "lib.rs"\ndoctest = false\n' >Cargo.toml
+        printf '[[test]]\nname = "stress"\npath = "stress.rs"\nharness = false\n' >>Cargo.toml
+        cargo test -q --offline --no-run && $RELIVE hunt -n 1 -- cargo test --offline"#;
+    succeeds(&sandbox, script);
+    expect_no_test(&sandbox, "cargo test --offline --lib", "cargo test");
+}
+
+#[test(full)]
 fn skipped_tests_are_refused_only_if_there_are_no_others() {
     needs::PYTHON.require();
     let sandbox = Sandbox::new();
