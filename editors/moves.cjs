@@ -217,4 +217,5 @@ function describe(ending) {
   return `The program is killed by ${ending}.`;
 }
 
-module.exports = { Mover, hasSource };
+exports.Mover = Mover;
+exports.hasSource = hasSource;

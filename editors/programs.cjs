@@ -49,7 +49,7 @@ async function start(program, words, remedy, cwd) {
   } catch (error) {
     const { code } = /** @type {NodeJS.ErrnoException} */ (error);
     const why = code === "ENOENT" ? "was not found" : `cannot be run (${code})`;
-    throw new Error(`The program "${program}" ${why}. ${remedy}`);
+    throw new Error(`The program "${program}" ${why}. ${remedy}`, { cause: error });
   }
 }
 

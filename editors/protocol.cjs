@@ -73,4 +73,4 @@ class Connection extends EventEmitter {
   }
 }
 
-module.exports = { Connection };
+exports.Connection = Connection;

@@ -78,7 +78,7 @@ fn commands(paths: &Paths, options: &Options) -> Result<Vec<(String, String)>> {
         }
         rows.push((format!("`{}`", arguments.join(" ").trim_end_matches(" -o")), value));
     }
-    let mut browser = Command::new("node");
+    let mut browser = web::tool("node");
     browser
         .arg(crate::run::root().join("crates/dev/testing/readers/browse.cjs"))
         .arg(&file)

@@ -36,7 +36,7 @@ pub(super) fn check(package: &Path, version: &str, folder: &Path) -> Result {
     let has_version = serde_json::from_str::<serde_json::Value>(&manifest).is_ok_and(|it| it["version"] == version);
     expect(package, has_version, &format!("its version is not {version}"))?;
     // The adapter loads its modules, and ends at the end of its input.
-    run::step(web::newer_node().arg(unpacked.join("adapter.cjs")))?;
+    run::step(web::tool("node").arg(unpacked.join("adapter.cjs")))?;
     println!("dist: {} is complete, and its debug adapter starts", package.display());
     Ok(())
 }

@@ -55,7 +55,7 @@ pub fn program(name: &str) -> Need<'_> {
         "javac" => "default-jdk-headless",
         "musl-gcc" => "musl-tools",
         "nginx" => "nginx-light",
-        "node" => "nodejs",
+        "node" => return Need { name, probe: Probe::Program, remedy: CONDA_SETUP },
         "pytest" => "python3-pytest",
         "xz" => "xz-utils",
         _ => name,

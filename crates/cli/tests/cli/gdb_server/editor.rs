@@ -23,6 +23,6 @@ fn vs_code_steps_back_from_a_crash() {
     }
     // The editor asks for no password, so it gets a loopback interface of its own.
     let isolated = "unshare --net --map-root-user sh -c 'ip link set lo up && exec \"$@\"' sh";
-    let script = format!("'{REPOSITORY}/target/editor/conda/bin/node' '{REPOSITORY}/guests/debugger/vscode.cjs'");
+    let script = format!("node '{REPOSITORY}/guests/debugger/vscode.cjs'");
     succeed(&format!("NODE_PATH='{REPOSITORY}/target/web/node_modules' {isolated} {script}"));
 }

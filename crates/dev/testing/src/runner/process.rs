@@ -4,7 +4,7 @@
 #![allow(clippy::print_stderr, reason = "the runner reads what a test's process prints")]
 
 use super::Tier;
-use crate::{long, timed};
+use crate::{REPOSITORY, long, timed};
 use libtest_mimic::{Completion, Failed};
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
@@ -64,8 +64,9 @@ pub(super) fn run(name: &str, tier: Tier, settings: &Settings) -> Result<Complet
     command.env("XDG_DATA_HOME", folder.path()).env_remove("RELIVE_TRACE_DIR");
     // The tests compare messages of other programs, and gdb must not ask a server for debug information.
     command.env("LC_ALL", "C.UTF-8").env_remove("LANGUAGE").env_remove("DEBUGINFOD_URLS");
-    // An ordinary user's search path lacks the folders of `ip`, `chroot` and nginx.
-    command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH")?));
+    // An ordinary user's search path lacks the folders of `ip`, `chroot` and nginx. `cargo xtask setup` installs
+    // a Node.js only if the system's is too old.
+    command.env("PATH", format!("{REPOSITORY}/target/node/conda/bin:{}:/usr/sbin:/sbin", std::env::var("PATH")?));
     reset_signals(&mut command);
     if tier == Tier::Long && !long() {
         // The seed has chosen this test, but only `RELIVE_LONG=1` installs its large packages.
