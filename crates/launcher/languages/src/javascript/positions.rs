@@ -1,13 +1,13 @@
 //! Decodes V8's table from bytecode to source text.
 
-/// Reads one number, which has seven bits in a byte and its sign in the lowest bit.
-fn number(bytes: &mut std::slice::Iter<'_, u8>) -> Option<i64> {
+/// Reads one number, which has seven bits in a byte.
+fn number(bytes: &mut std::slice::Iter<'_, u8>) -> Option<u64> {
     let mut bits = 0u64;
     for shift in (0..64).step_by(7) {
         let byte = bytes.next()?;
         bits |= u64::from(byte & 0x7F) << shift;
         if byte & 0x80 == 0 {
-            return Some((bits >> 1).cast_signed() ^ -(bits & 1).cast_signed());
+            return Some(bits);
         }
     }
     None
@@ -20,11 +20,14 @@ pub(super) fn find(table: &[u8], offset: Option<u64>) -> Option<[usize; 2]> {
     let bytes = &mut table.iter();
     // The first entry stands for the check of the stack before the first bytecode.
     let (mut code, mut position) = (-1i64, 0i64);
+    // Flags fill the low bits of a step: one bit up to V8 13, and two since. The first entry begins no statement, for
+    // which the old form sets the lowest bit, and the new form clears it.
+    let flag_bits = if table.first()? & 1 == 1 { 1 } else { 2 };
     let mut found: Option<[usize; 2]> = None;
     while let Some((step, change)) = number(bytes).zip(number(bytes)) {
-        // The sign says whether a statement begins.
-        code = code.checked_add(if step < 0 { !step } else { step })?;
-        position = position.checked_add(change)?;
+        code = code.checked_add_unsigned(step >> flag_bits)?;
+        // A change has its sign in the lowest bit.
+        position = position.checked_add((change >> 1).cast_signed() ^ -(change & 1).cast_signed())?;
         if found.is_some() && offset.is_none_or(|offset| code > offset.cast_signed()) {
             break;
         }
@@ -48,10 +51,11 @@ mod tests {
 
     #[test]
     fn a_bytecode_has_the_position_of_the_last_entry_before_it() {
-        // The entries are (-1, 10), (0, 20) and (5, 100).
-        let table = [1, 44, 2, 40, 11, 0xC0, 2];
-        let positions = [None, Some(0), Some(4), Some(5), Some(900)].map(|offset| find(&table, offset));
-        assert_eq!(positions, [10, 20, 20, 100, 100].map(|it| Some([10, it])));
+        // The entries are (-1, 10), (0, 20) and (5, 100), in the forms of V8 13 and 14.
+        for table in [[1, 44, 2, 40, 11, 0xC0, 2], [2, 44, 7, 40, 22, 0xC0, 2]] {
+            let positions = [None, Some(0), Some(4), Some(5), Some(900)].map(|offset| find(&table, offset));
+            assert_eq!(positions, [10, 20, 20, 100, 100].map(|it| Some([10, it])));
+        }
     }
 
     #[test]
