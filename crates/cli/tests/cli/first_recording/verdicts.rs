@@ -27,6 +27,31 @@ fn a_replay_fails_if_the_recorder_was_killed() {
     assert!(replayed.stderr.contains("the recorder did not finish the trace"), "{}", replayed.stderr);
 }
 
+/// strace kills the program at one system call of an attempt after another. relive itself makes most of those calls.
+#[test(full)]
+fn a_program_that_is_killed_during_a_failing_exec_replays_to_its_end() {
+    needs::program("strace").require();
+    let sandbox = Sandbox::new();
+    run(
+        &sandbox,
+        r#"echo 'int main(void) { for (;;) execl("missing", "m", 0); }' | cc -w -include unistd.h -o p -xc -"#,
+    );
+    // An attempt has three calls of `getpid` if inputs are recorded, and none otherwise.
+    let with_inputs = [("execve", 1000), ("getpid", 1000), ("getpid", 1001), ("getpid", 1002)];
+    let without = [("execve", 1000), ("munmap", 1000)];
+    for (option, kills) in
+        [("--level sync", &with_inputs[..]), ("--level serial", &with_inputs), ("--order-only", &without)]
+    {
+        for (call, count) in kills {
+            let strace = format!("strace -f -o /dev/null -e trace={call} -e inject={call}:signal=KILL:when={count}");
+            let recorded = sandbox.shell(&format!("rm -rf t; {strace} $RELIVE record -q {option} -o t ./p"));
+            assert_eq!(recorded.status, Some(137), "{option}, {call} {count}: {}", recorded.stderr);
+            let replayed = sandbox.relive(["replay", "t"]);
+            assert_eq!(replayed.status, Some(137), "{option}, {call} {count}: {}", replayed.stderr);
+        }
+    }
+}
+
 #[test(full)]
 fn of_two_recorders_with_one_folder_one_keeps_its_trace() {
     let script = "for round in $(seq 20); do

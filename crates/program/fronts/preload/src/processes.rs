@@ -236,6 +236,13 @@ fn failed(error: c_int, pc: usize) {
         Mode::Record => record::failure_before_signals(Kind::Spawn, error),
         // The system call itself was recorded, and replay returned the same error.
         Mode::Replay if exec::records_attempts() && replay::failure_of_last(Kind::Spawn) == Some(error) => {}
+        // The process may have been killed before it could store the failure. If it was not, the launcher reports that
+        // it does not end.
+        Mode::Replay if replay::is_cut_off_here() && !lifecycle::has_recorded_image(thread::current()) => {
+            let id = relive_sys::linux::syscall::getpid();
+            log::line(format_args!("process {id}: its recording ends in an exec, which has failed with error {error}"));
+            replay::park_caller()
+        }
         Mode::Replay => replay::failed(Kind::Spawn, pc, 0, error as i64),
     }
 }

@@ -47,7 +47,7 @@ pub(crate) use atomic::{leave_quickly, may_leave_quickly, offsets, open_atomic_f
 use core::cell::Cell;
 use core::sync::atomic::Ordering;
 use cursor::Cursor;
-pub use end::{busy, failed};
+pub use end::{busy, failed, is_cut_off_here, park_caller};
 pub(crate) use end::{has_records_left, park};
 use enter::DepCoverage;
 pub use enter::{

@@ -38,6 +38,17 @@ pub(crate) fn has_records_left(thread: &Thread, in_operation: bool) -> bool {
     r.events.get() + u64::from(in_operation) < r.total.get() || r.values.all_at(r.events.get()).any(is_call)
 }
 
+/// Whether the calling thread did not finish in the recording, and has replayed all that it did there.
+pub fn is_cut_off_here() -> bool {
+    let thread = replaying_thread();
+    !thread.replay.finished_in_recording.get() && !has_records_left(thread, false)
+}
+
+/// Parks the calling thread until the process ends.
+pub fn park_caller() -> ! {
+    park(&replaying_thread().replay)
+}
+
 /// Parks the thread until the process ends, because its recording ends here.
 #[cold]
 pub(crate) fn park(r: &Replay) -> ! {
