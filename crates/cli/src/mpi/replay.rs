@@ -200,7 +200,7 @@ pub(crate) fn replay_job(trace: &JobTrace, product: Product<'_>, how: JobReplayO
         Product::EventLogs(logs) => command.extend(["--event-logs".into(), logs.folder().into()]),
     }
     command.extend(how.flags(output));
-    let ran = launcher(trace)?.run(|_| command.clone(), output);
+    let ran = launcher(trace)?.with_board(&board).run(|_| command.clone(), output);
     let judged = ran.map_err(Into::into).and_then(|ran| judge(trace, &board, &ran));
     board.remove();
     judged
@@ -216,11 +216,14 @@ fn judge(trace: &JobTrace, board: &Board, ran: &Ran) -> Result<()> {
     // Open MPI 5 ends its own messages with a NUL byte.
     // A launcher may put a label before each line.
     ran.errors.split(['\n', '\0']).filter_map(|line| Some(line.split_once("relive: ")?.1)).for_each(message::say);
+    if ran.was_stuck {
+        message::say("the MPI launcher did not exit after its ranks, and was killed");
+    }
     if board.has_failed() || status == OWN_FAILURE && trace.exit_status() != OWN_FAILURE {
         return end(OWN_FAILURE);
     }
     // A launcher's exit status for a job that failed depends on which rank it sees end first.
-    let is_expected = status == trace.exit_status() || trace.has_failed() && !board.is_unused();
+    let is_expected = status == trace.exit_status() || ran.was_stuck || trace.has_failed() && !board.is_unused();
     if is_expected && board.shows_end(trace) {
         return Ok(());
     }

@@ -5,6 +5,7 @@ mod running;
 
 use super::JobError;
 use super::member::has_prefix;
+use crate::Board;
 use options::Syntax;
 use relive_processes::launch;
 use relive_processes::launch::supervise::Outcome;
@@ -38,7 +39,7 @@ pub struct Launcher {
     programs: Vec<Range<usize>>,
     folder: PathBuf,
     settings: Vec<(OsString, OsString)>,
-    timeout: Option<Duration>,
+    limit: Limit,
 }
 
 /// Where the output of a job goes.
@@ -50,6 +51,15 @@ pub enum Output {
     Hidden,
 }
 
+/// When relive ends an MPI launcher.
+#[derive(Clone, Debug)]
+enum Limit {
+    None,
+    Time(Duration),
+    /// When it has outlived the ranks that have used this board.
+    AfterRanks(Board),
+}
+
 /// The result of running an MPI launcher.
 #[derive(Clone, Debug)]
 pub struct Ran {
@@ -59,6 +69,8 @@ pub struct Ran {
     pub interrupted: Option<i32>,
     /// relive has ended it, because it took too long.
     pub has_timed_out: bool,
+    /// relive has killed it, because it did not exit after its ranks.
+    pub was_stuck: bool,
     /// Its standard error, if that was hidden.
     pub errors: String,
 }
@@ -140,7 +152,7 @@ impl Launcher {
             matches!(found, Ok(_) | Err(ProgramError::NotRecordable { .. }))
         };
         let programs = Syntax::of(&path).find_programs(&words, is_program)?;
-        Ok((!programs.is_empty()).then_some(Self { path, words, programs, folder, settings, timeout: None }))
+        Ok((!programs.is_empty()).then_some(Self { path, words, programs, folder, settings, limit: Limit::None }))
     }
 
     /// The recorded launcher of a job of `size` ranks, set up so that it also runs on fewer processors.
@@ -162,7 +174,7 @@ impl Launcher {
             programs,
             folder: job.folder.as_path().to_owned(),
             settings: settings.collect(),
-            timeout: None,
+            limit: Limit::None,
         }
     }
 
@@ -175,7 +187,7 @@ impl Launcher {
             programs,
             folder: PathBuf::new(),
             settings: Vec::new(),
-            timeout: None,
+            limit: Limit::None,
         }
     }
 
@@ -209,7 +221,15 @@ impl Launcher {
     /// Makes [`Launcher::run`] end the job after this time.
     #[must_use]
     pub fn with_timeout(self, timeout: Option<Duration>) -> Self {
-        Self { timeout, ..self }
+        Self { limit: timeout.map_or(Limit::None, Limit::Time), ..self }
+    }
+
+    /// Makes [`Launcher::run`] kill a launcher that stays after the ranks of the replay with this `board` have ended.
+    /// The `mpirun` of Open MPI 4 sometimes deadlocks after a job that has failed.
+    #[must_use]
+    pub fn with_board(self, board: &Board) -> Self {
+        let limit = if self.may_use_other_hosts() { Limit::None } else { Limit::AfterRanks(board.clone()) };
+        Self { limit, ..self }
     }
 
     /// The launcher's `argv`, with each program and its arguments mapped by `replace` and all other words by `keep`.
@@ -266,7 +286,7 @@ impl Launcher {
             command.current_dir(&self.folder);
         }
         log::debug!("starting the MPI launcher {}", self.path.display());
-        running::run(&mut command, output, self.timeout)
+        running::run(&mut command, output, &self.limit)
             .map_err(|cause| JobError::Start { path: self.path.clone(), cause })
     }
 }

@@ -120,3 +120,13 @@ fn a_job_that_reaches_its_timeout_fails_whatever_its_launcher_returns() {
     site.write("mpirun", "#!/bin/sh\ntrap 'exit 0' TERM\nwhile :; do sleep 0.1; done\n");
     site.run("chmod +x mpirun; relive record --chaos --timeout 300ms -- ./mpirun -n 2 date").expect_code(143);
 }
+
+#[test(full)]
+fn a_replay_kills_a_launcher_that_outlives_its_ranks() {
+    let site = Mpi::Mpich.site_with("mpi/receives.c");
+    site.write("mpirun", "#!/bin/sh\n$MPIRUN \"$@\" || exit\nif test -p stuck; then read -r line < stuck; fi\n");
+    let recorded = site.run("chmod +x mpirun; relive record --order-only -o T -- ./mpirun -n 3 ./guest").expect_code(0);
+    let replayed = site.run("mkfifo stuck; relive replay T").expect_code(0);
+    assert_eq!(replayed.text(), recorded.text());
+    expect_message(&replayed, &["the MPI launcher did not exit after its ranks, and was killed"]);
+}

@@ -1,6 +1,7 @@
 //! Runs an MPI launcher to the end of its job.
 
-use super::{Output, Ran};
+use super::{Limit, Output, Ran};
+use crate::Board;
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::{Outcome, SupervisedChild, Woken};
 use relive_processes::procfs;
@@ -13,10 +14,14 @@ use std::time::{Duration, Instant};
 
 /// How long a launcher or a rank may take to end after `SIGTERM`. Then it is killed. Only the trace shows that.
 const TERMINATION_TIME: Duration = Duration::from_secs(5);
-/// How often relive checks whether they have ended.
+/// How long the launcher of a replay may stay after its last rank. Then it is killed, and relive says so.
+const LAUNCHER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often relive checks whether a launcher still has ranks.
+const RANKS_INTERVAL: Duration = Duration::from_secs(1);
+/// How often relive checks whether the ranks have ended after `SIGTERM`.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-pub(super) fn run(command: &mut Command, output: Output, mut timeout: Option<Duration>) -> io::Result<Ran> {
+pub(super) fn run(command: &mut Command, output: Output, limit: &Limit) -> io::Result<Ran> {
     let mut kept = File::from(memfd_create("relive-errors", MemfdFlags::CLOEXEC)?);
     if output == Output::Hidden {
         command.stdout(Stdio::null()).stderr(kept.try_clone()?);
@@ -25,11 +30,26 @@ pub(super) fn run(command: &mut Command, output: Output, mut timeout: Option<Dur
     set_child_subreaper(Some(getpid()))?;
     let held = BlockedSignals::new()?;
     let watched = SupervisedChild::new(held.with_original_state(|| command.spawn())?)?;
-    let mut has_timed_out = false;
+    let mut timeout = match limit {
+        Limit::None => None,
+        Limit::Time(time) => Some(*time),
+        Limit::AfterRanks(_) => Some(RANKS_INTERVAL),
+    };
+    let (mut has_timed_out, mut was_stuck) = (false, false);
+    let mut alone_for = Duration::ZERO;
     let outcome = loop {
         if let Woken::Ended(outcome) = watched.wait(&held, None, timeout)? {
             // A launcher's own status after a signal varies, and may be 0.
             break if has_timed_out { Outcome::Killed(Signal::TERM.as_raw()) } else { outcome };
+        }
+        if let Limit::AfterRanks(board) = limit {
+            alone_for =
+                if have_ranks_ended(watched.pid(), board) { alone_for + RANKS_INTERVAL } else { Duration::ZERO };
+            if alone_for >= LAUNCHER_TIMEOUT {
+                procfs::signal(watched.pid(), Signal::KILL);
+                was_stuck = true;
+            }
+            continue;
         }
         procfs::signal(watched.pid(), if has_timed_out { Signal::KILL } else { Signal::TERM });
         has_timed_out = true;
@@ -45,8 +65,15 @@ pub(super) fn run(command: &mut Command, output: Output, mut timeout: Option<Dur
         outcome,
         interrupted: held.last().and(held.termination_signal()),
         has_timed_out,
+        was_stuck,
         errors: String::from_utf8_lossy(&errors).into_owned(),
     })
+}
+
+/// Whether the ranks have started, and the `launcher` is all that is left of the job.
+fn have_ranks_ended(launcher: u32, board: &Board) -> bool {
+    let is_live = |&(pid, _): &(u32, _)| pid != launcher && procfs::alive(pid);
+    !board.is_unused() && !procfs::descendants(std::process::id(), &[]).iter().any(is_live)
 }
 
 /// Ends the ranks that the launcher has left behind, and waits until their relive processes have closed the traces.
