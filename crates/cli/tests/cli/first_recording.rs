@@ -1,6 +1,7 @@
 //! Tests that one recording with default flags keeps a failure, replays, still replays later, and gives true verdicts.
 
 mod damaged_copies;
+mod exiting;
 mod heap;
 mod levels;
 mod restricted;

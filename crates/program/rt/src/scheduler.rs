@@ -51,7 +51,7 @@ use relive_trace::control::debugger::ThreadView;
 use relive_trace::schedule::Position;
 
 pub(crate) use blocking::may_wait;
-pub(crate) use code::{note_code, note_vdso};
+pub(crate) use code::{is_in_libc, note_code, note_vdso};
 pub(crate) use debugger::locks;
 pub(crate) use debugger::names::Name as ThreadName;
 pub use debugger::signals::before_handler;

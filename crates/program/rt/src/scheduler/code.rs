@@ -54,7 +54,7 @@ pub(super) fn is_counted(address: usize) -> bool {
 }
 
 /// The runtime reads and writes data of libc, and differently in a replay.
-pub(super) fn is_in_libc(address: usize) -> bool {
+pub(crate) fn is_in_libc(address: usize) -> bool {
     !is_syscall_level() && load(&LIBC).contains(&address)
 }
 

@@ -247,6 +247,8 @@ fn on_timeout(thread: &Thread, info: &mut Info, context: &Context, inside: bool)
         Place::Unfit
     } else if is_blocked() {
         Place::Blocked
+    } else if thread.finished.get() && !thread.serial.is_on() && async_replay::is_unreachable(context) {
+        Place::Unfit
     } else {
         Place::UserCode
     };

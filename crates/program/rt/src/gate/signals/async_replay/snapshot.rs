@@ -5,6 +5,7 @@
 //! machine code, which the launcher analyses during replay. So the snapshot holds all memory that is a few pointers
 //! away from the registers and the stack. It is at most 64 KiB, and is taken at most once every 10 ms.
 
+use crate::scheduler;
 use crate::state::checked_memory;
 use crate::state::thread::Thread;
 use crate::stream::writer;
@@ -47,13 +48,14 @@ struct Buffer {
     stack: core::ops::Range<u64>,
 }
 
-/// Whether a replay might never deliver a signal that is recorded at this point. It cannot stop in the routine that makes
-/// the program's system calls, and waits for the next operation instead. `rt_sigprocmask` is none, and is the call with
-/// which an exiting thread blocks all signals for good.
+/// Whether a replay might never deliver a signal that is recorded at this point of an exiting thread. A replay that
+/// misses a point waits for the next operation, and libc's code for the exit has none. A replay cannot stop in the
+/// routine that makes the program's system calls at all. `rt_sigprocmask` is no operation, and is the call with which an
+/// exiting thread blocks all signals for good.
 pub(crate) fn is_unreachable(context: &Context) -> bool {
     if !is_program_syscall(context.pc()) {
-        // The runtime has called this code, such as libc's release of a thread's arena, and its stack differs in a replay.
-        return runtime_stack::is_own(context.stack_pointer() as usize);
+        // Code that the runtime has called has another stack in a replay.
+        return scheduler::is_in_libc(context.pc()) || runtime_stack::is_own(context.stack_pointer() as usize);
     }
     // SAFETY: the kernel made the context.
     let call = unsafe { context.system_call() };
