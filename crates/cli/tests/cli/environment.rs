@@ -93,6 +93,8 @@ fn threads_that_trigger_lazy_init_of_name_services() {
         &["4", "3", "gethostbyname2_r"],
         &["4", "3", "gethostbyaddr_r"],
         &["4", "3", "syslog"],
+        // One thread must not wait for its turn with the time zone's lock, while another needs that lock in `syslog`.
+        &["8", "300", "syslog"],
     ] {
         check(false, guest_with("first_use", arguments));
     }

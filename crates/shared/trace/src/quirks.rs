@@ -111,4 +111,6 @@ quirks! {
     has_old_patch_rules before 20,
     /// The program of a self-contained rank sees all modules of the MPI library, and may share its plug-ins.
     shows_mpi_modules before 20,
+    /// `syslog` loads the time zone first, and then runs beside other threads' calls that use the time zone.
+    runs_syslog_beside_time_zone before 20,
 }

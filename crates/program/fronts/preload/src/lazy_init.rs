@@ -42,6 +42,8 @@ enum Needs {
     /// The host databases. A lookup may go over the network, and neither user lookups nor thread creation should wait
     /// for it.
     Hosts,
+    /// The syslog connection. `syslog` takes libc's lock of the time zone, for which a replay could wait for ever if
+    /// another thread held it while waiting for its turn. So both share a section.
     Log,
 }
 
@@ -49,12 +51,12 @@ impl Needs {
     /// The sections to enter, in order.
     fn sections(self) -> [Option<&'static Section>; 2] {
         match self {
-            Needs::TimeZone => [None, Some(&TIME_ZONE)],
             Needs::Locales => [Some(&LOADER), Some(&LOCALES)],
             // libc loads NSS modules for these, like `dlopen`.
             Needs::Names => [Some(&LOADER), Some(&NAMES)],
             Needs::Hosts => [None, Some(&HOSTS)],
-            Needs::Log => [None, Some(&LOG)],
+            Needs::Log if control::quirks().runs_syslog_beside_time_zone => [None, Some(&LOG)],
+            Needs::TimeZone | Needs::Log => [None, Some(&TIME_ZONE)],
         }
     }
 
@@ -149,7 +151,7 @@ unsafe extern "C" fn unwound(frame: *mut Frame) {
 fn prepare(needs: Needs, pc: usize) {
     let (other, begin): (_, fn()) = match needs {
         Needs::Hosts => (Needs::Names, preinit::names),
-        Needs::Log => (Needs::TimeZone, preinit::time_zone),
+        Needs::Log if control::quirks().runs_syslog_beside_time_zone => (Needs::TimeZone, preinit::time_zone),
         _ => return,
     };
     other.enter(pc);
