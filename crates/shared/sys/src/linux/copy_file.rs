@@ -71,16 +71,33 @@ pub fn save_shared(folder: &CStr, name: &[u8], file: &Shared<'_>) -> bool {
             return None;
         }
         fill(folder, name, Content::Whole(file.fd, file.bytes))?;
-        in_folder(file.store, |store| {
-            if !is_sealed(store, &key) {
-                // SAFETY: the name is NUL-terminated.
-                unsafe { syscall6(UNLINKAT, store as usize, key.as_ptr().addr(), 0, 0, 0, 0) };
-            }
-            link((folder, &whole), (store, &key))
-        });
+        in_folder(file.store, |store| add_to_store((folder, name), (store, &key)));
         Some(())
     };
     in_folder(folder, save).is_some()
+}
+
+/// Gives the store a link to a new copy. If another process has stored its copy meanwhile, as the ranks of a job do at
+/// their start, that one replaces the new copy.
+fn add_to_store((folder, name): (u32, &[u8]), (store, key): (u32, &[u8])) -> Option<()> {
+    let (whole, fresh) = (terminated(name)?, temporary(name)?);
+    if link((folder, &whole), (store, key)).is_some() {
+        return Some(());
+    }
+    if !is_sealed(store, key) {
+        // SAFETY: the name is NUL-terminated.
+        unsafe { syscall6(UNLINKAT, store as usize, key.as_ptr().addr(), 0, 0, 0, 0) };
+        return link((folder, &whole), (store, key));
+    }
+    link((store, key), (folder, &fresh))?;
+    let (fresh, whole) = (fresh.as_ptr().addr(), whole.as_ptr().addr());
+    // SAFETY: both names are NUL-terminated.
+    unsafe {
+        syscall6(RENAMEAT, folder as usize, fresh, folder as usize, whole, 0, 0);
+        // A rename leaves both names if they are links to one file.
+        syscall6(UNLINKAT, folder as usize, fresh, 0, 0, 0, 0);
+    }
+    Some(())
 }
 
 /// Opens the file `name` in `folder` for reading.
@@ -165,15 +182,7 @@ fn fill(folder: u32, name: &[u8], content: Content<'_>) -> Option<()> {
     if bytes > syscall::file_limit()[0] {
         return None;
     }
-    let mut fresh = whole;
-    let mut at = name.len();
-    let mut id = syscall::gettid();
-    *fresh.get_mut(at)? = b'.';
-    while id > 0 {
-        at += 1;
-        *fresh.get_mut(at).filter(|_| at + 1 < NAME_MAX)? = b'0' + (id % 10) as u8;
-        id /= 10;
-    }
+    let fresh = temporary(name)?;
     let to = u32::try_from(open(folder, &fresh, syscall::O_WRITE_NEW)).ok()?;
     syscall::set_owners_mode(to);
     let copied = match content {
@@ -191,6 +200,20 @@ fn fill(folder: u32, name: &[u8], content: Content<'_>) -> Option<()> {
         syscall6(UNLINKAT, folder as usize, fresh, 0, 0, 0, 0);
         named.then_some(())
     }
+}
+
+/// `name` with a suffix that no other thread uses, NUL-terminated.
+fn temporary(name: &[u8]) -> Option<[u8; NAME_MAX]> {
+    let mut fresh = terminated(name)?;
+    let mut at = name.len();
+    let mut id = syscall::gettid();
+    *fresh.get_mut(at)? = b'.';
+    while id > 0 {
+        at += 1;
+        *fresh.get_mut(at).filter(|_| at + 1 < NAME_MAX)? = b'0' + (id % 10) as u8;
+        id /= 10;
+    }
+    Some(fresh)
 }
 
 fn open(folder: u32, name: &[u8], flags: u32) -> isize {
@@ -219,10 +242,26 @@ fn copy(from: u32, to: u32, bytes: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Content, save_file};
+    use super::{Content, add_to_store, save_file};
     use std::ffi::CString;
     use std::fs::{self, File};
     use std::os::fd::AsRawFd;
+    use std::os::unix::fs::MetadataExt;
+
+    #[test]
+    fn copies_that_were_made_at_the_same_time_become_one_file() {
+        let folder = std::env::temp_dir().join(format!("relive-share-{}", std::process::id()));
+        fs::create_dir_all(&folder).unwrap();
+        let (c_folder, opened) = (CString::new(folder.to_str().unwrap()).unwrap(), File::open(&folder).unwrap());
+        let fd = opened.as_raw_fd() as u32;
+        for name in [b"one", b"two", b"two"] {
+            assert!(save_file(&c_folder, name, Content::Bytes(b"same")));
+            assert_eq!(add_to_store((fd, name), (fd, b"key\0")), Some(()));
+        }
+        let links = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().metadata().unwrap().nlink());
+        assert_eq!(links.collect::<Vec<_>>(), [3, 3, 3]);
+        fs::remove_dir_all(&folder).unwrap();
+    }
 
     #[test]
     fn a_copy_is_whole_or_not_there_and_stays_as_it_is() {
