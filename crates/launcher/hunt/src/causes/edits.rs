@@ -76,13 +76,32 @@ pub(crate) fn postponed(thread_runs: &[ThreadRun], removed: &[usize]) -> Vec<Thr
         .collect()
 }
 
-/// The index of the last thread run that two schedules begin alike. They differ in where it ends, or in which thread follows.
-pub(crate) fn last_common(one: &[ThreadRun], other: &[ThreadRun]) -> Option<usize> {
-    let index = one
-        .iter()
-        .zip(other)
-        .position(|(a, b)| (a.thread_key, a.preemption, a.window) != (b.thread_key, b.preemption, b.window))?;
-    if one[index].thread_key == other[index].thread_key { Some(index) } else { index.checked_sub(1) }
+/// The last thread run that two schedules begin alike, as an index into each. They differ in where it ends, or in which
+/// thread follows.
+///
+/// With other inputs a thread may wait more often while no other thread runs. Those thread runs are passed over.
+pub(crate) fn last_common(one: &[ThreadRun], other: &[ThreadRun]) -> Option<[usize; 2]> {
+    let (mut left, mut right) = (0, 0);
+    loop {
+        let (a, b) = (one.get(left)?, other.get(right)?);
+        if a.thread_key == b.thread_key {
+            if (a.preemption, a.window) != (b.preemption, b.window) {
+                return Some([left, right]);
+            }
+            (left, right) = (left + 1, right + 1);
+            continue;
+        }
+        let last = [left.checked_sub(1)?, right.checked_sub(1)?];
+        let before = &one[last[0]];
+        let has_waited_elsewhere = before.preemption.is_none() && before.end != other[last[1]].end;
+        if has_waited_elsewhere && a.thread_key == before.thread_key {
+            right -= 1;
+        } else if has_waited_elsewhere && b.thread_key == before.thread_key {
+            left -= 1;
+        } else {
+            return Some(last);
+        }
+    }
 }
 
 #[cfg(test)]
@@ -122,6 +141,14 @@ mod tests {
     #[test]
     fn schedules_differ_in_the_end_of_a_thread_run_or_in_the_next_thread() {
         let common = |other| last_common(&thread_runs("a b1 c b"), &thread_runs(other));
-        assert_eq!(["a b c", "a c b", "a b1 c b"].map(common), [Some(1), Some(0), None]);
+        assert_eq!(["a b c", "a c b", "a b1 c b"].map(common), [Some([1, 1]), Some([0, 0]), None]);
+    }
+
+    #[test]
+    fn a_further_wait_without_a_switch_is_no_difference() {
+        let (mut one, other) = (thread_runs("a a a b1 c"), thread_runs("a b c"));
+        assert_eq!(last_common(&one, &other), Some([0, 0]), "at the same wait, another thread was chosen");
+        (one[0].end, one[1].end, one[2].end) = ([1, 0], [2, 0], [3, 0]);
+        assert_eq!([last_common(&one, &other), last_common(&other, &one)], [Some([3, 1]), Some([1, 3])]);
     }
 }

@@ -49,8 +49,8 @@ pub struct BySchedule {
 }
 
 impl Pair {
-    /// The index of the thread run after which, or in which, the two schedules differ.
-    pub(crate) fn last_common(&self) -> usize {
+    /// The thread run after which, or in which, the two schedules differ: its index in the failing and the passing one.
+    pub(crate) fn last_common(&self) -> [usize; 2] {
         edits::last_common(&self.failing.thread_runs, &self.passing.thread_runs).expect("the schedule is the cause")
     }
 

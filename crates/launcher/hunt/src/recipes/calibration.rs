@@ -243,7 +243,7 @@ impl Calibration<'_> {
         add_callers(&mut lines, sites.iter().map(|site| &site.stack[..]).chain(rows.map(Row::stack)));
         let preemptions = pair.failing.thread_runs.iter().rev().filter_map(|it| Some(it.preemption?.ip));
         let preemptions: Vec<u64> = preemptions.take(if delays_stores { 0 } else { HOLDS_MAX }).collect();
-        self.by_holds(lines, pair.failing.thread_runs[pair.last_common()].process, &preemptions)
+        self.by_holds(lines, pair.failing.thread_runs[pair.last_common()[0]].process, &preemptions)
     }
 
     /// Go's scheduler makes other visits in each run, so a stall there becomes a hold at the line of a goroutine.

@@ -57,9 +57,10 @@ fn end_of(thread_run: &ThreadRun) -> [u64; 5] {
 /// What to inspect in each run, and the index of the decisive switch among those.
 fn inspections(pair: &Pair) -> ([Inspection; 2], usize) {
     let runs = [&pair.failing.thread_runs, &pair.passing.thread_runs];
-    let last_common = pair.last_common();
-    let common = runs.map(|thread_runs| thread_runs[last_common]);
-    let mut indices = preemptions(runs[0]);
+    let [last_common, in_passing] = pair.last_common();
+    let common = [runs[0][last_common], runs[1][in_passing]];
+    let all = preemptions(runs[0]);
+    let mut indices = all.clone();
     indices.retain(|&index| index != last_common && runs[0][index].process == common[0].process);
     indices.sort_by_key(|index| index.abs_diff(last_common));
     indices.truncate(INSPECTED_SWITCHES - 1);
@@ -70,7 +71,10 @@ fn inspections(pair: &Pair) -> ([Inspection; 2], usize) {
         (thread_run.preemption.is_none(), thread_run.end, end_of(thread_run)[4])
     });
     let mut both = [0, 1].map(|run| {
-        let mut switches: Vec<_> = before.iter().map(|&index| end_of(&runs[run][index])).collect();
+        // Up to the decisive switch both runs have the same preemptions, but not always at the same indices.
+        let own = preemptions(runs[run]);
+        let twin = |index| own[all.partition_point(|other| other < index)];
+        let mut switches: Vec<_> = before.iter().map(|index| end_of(&runs[run][twin(index)])).collect();
         switches.push(end_of(&ThreadRun { ticket: common[run].ticket, ..earlier }));
         Inspection { process: common[run].process, switches, ranges: Vec::new() }
     });
@@ -147,7 +151,8 @@ impl Traces<'_> {
 
     /// The process at the decisive switch, in the run that has a preemption there.
     fn scene(&self) -> Result<Option<Scene>, InspectError> {
-        let ends = [&self.pair.failing, &self.pair.passing].map(|trial| &trial.thread_runs[self.pair.last_common()]);
+        let [failing, passing] = self.pair.last_common();
+        let ends = [&self.pair.failing.thread_runs[failing], &self.pair.passing.thread_runs[passing]];
         let run = usize::from(ends[0].preemption.is_none());
         Ok(visit::preemption(self.open(run)?, ends[run]))
     }
