@@ -23,6 +23,8 @@ use std::time::Instant;
 
 /// The most goroutines that a table without any other line has. The newest are shown.
 const GOROUTINES_MAX: usize = 4;
+/// The most preemptions that a table without any other line has. Each needs a replay.
+const PREEMPTIONS_MAX: usize = 2;
 
 /// Why two runs could not be compared.
 #[derive(Debug, thiserror::Error)]
@@ -144,6 +146,9 @@ impl Traces<'_> {
             self.place_in_goroutines(&mut comparison)?;
         } else if runs[0].has_virtual_machine {
             comparison = self.outside_virtual_machine(&runs, language, comparison)?;
+            if comparison.failing.is_empty() {
+                comparison = self.preemptions_alone()?;
+            }
         }
         let mark = comparison.mark(&runs[0], decisive);
         Ok((comparison, mark))
@@ -155,6 +160,21 @@ impl Traces<'_> {
         let ends = [&self.pair.failing.thread_runs[failing], &self.pair.passing.thread_runs[passing]];
         let run = usize::from(ends[0].preemption.is_none());
         Ok(visit::preemption(self.open(run)?, ends[run]))
+    }
+
+    /// The last preemptions of the failing run, without steps of the passing one. A virtual machine's own threads can
+    /// make the two runs differ by chance long before those.
+    fn preemptions_alone(&self) -> Result<Comparison, InspectError> {
+        let thread_runs = &self.pair.failing.thread_runs;
+        let mut failing = Vec::new();
+        for index in preemptions(thread_runs).into_iter().rev().take(PREEMPTIONS_MAX) {
+            let scene = visit::preemption(self.open(0)?, &thread_runs[index]);
+            let Some(Scene { site, .. }) = scene.filter(|scene| scene.site.place.line.is_some()) else { continue };
+            let mut row = Row::new(&site.thread, "is preempted", vec![site.place]);
+            (row.logical_thread, row.is_switch) = (printable(site.logical_thread), true);
+            failing.insert(0, row);
+        }
+        Ok(Comparison { failing, passing: Vec::new() })
     }
 
     /// Whether the decisive switch lies in native code with lines that the interpreter has called.
