@@ -3,9 +3,9 @@
 
 mod job;
 
+use crate::detector;
 use crate::exit::{self, ExitWith};
 use crate::timeline::blocked;
-use crate::{detector, embedded};
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use relive_checkpoints::arguments::arguments_of;
@@ -58,7 +58,7 @@ fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>
     let subject = if request.at.is_some() { "position" } else { "failure" };
     let fail = || format!("explain the {subject} in {}", folder.display());
     let canonical = std::fs::canonicalize(folder).with_context(fail)?;
-    let replayer = Replayer::open(&canonical, &embedded::runtime()?, request.allow)?;
+    let replayer = crate::open::replayer(&canonical, request.allow)?;
     let recording = replayer.recording();
     let has_others = recording.process_count() > 1;
     let chosen = request.process.map(|choice| chosen_process::resolve(choice, recording, &canonical)).transpose()?;

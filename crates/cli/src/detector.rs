@@ -142,7 +142,7 @@ pub(crate) fn analyse_until_stopped(
     settings: &Settings<'_>,
 ) -> Result<(Report, OrInterrupted<SavedRaces>)> {
     let options = report_options(settings)?;
-    let replayer = Replayer::open(folder, &embedded::runtime()?, settings.allow)?;
+    let replayer = crate::open::replayer(folder, settings.allow)?;
     let replayer = replayer.within(settings.time.unwrap_or(Duration::MAX));
     let replayer = match settings.for_hunt {
         None => replayer,

@@ -7,6 +7,7 @@ use crate::mpi::replay;
 use crate::progress::{advance, bar};
 use anyhow::{Context, Result, bail};
 use relive_mpi::JobTrace;
+use relive_session::replay::{Allow, Replayer};
 use relive_store::Store;
 use relive_store::ring::Ring;
 use relive_store::unpack::{PackedTrace, is_packed};
@@ -91,4 +92,12 @@ pub(crate) fn select(folder: PathBuf, rank: Option<u32>, needs: Needs) -> Result
             }
         }
     }
+}
+
+/// Opens the trace in `folder` for a command that cannot start its replay again after a divergence. For a trace of an old
+/// format, this may take a silent replay or two, once.
+pub(crate) fn replayer(folder: &Path, allow: Allow) -> Result<Replayer> {
+    let replayer = Replayer::open(folder, &embedded::runtime()?, allow)?;
+    replayer.probe_failed_lookup()?;
+    Ok(replayer)
 }

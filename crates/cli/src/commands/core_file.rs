@@ -3,13 +3,13 @@
 use crate::exit::{self, ExitWith};
 use crate::mpi::replay::JobReplayOptions;
 use crate::open::{self, Needs};
-use crate::{embedded, message, output};
+use crate::{message, output};
 use anyhow::{Context, Result};
 use clap::Args;
 use relive_analyses::core_dump::{self, CoreError};
 use relive_checkpoints::position;
 use relive_json::core_file::CoreFile;
-use relive_session::replay::{Allow, Replayer};
+use relive_session::replay::Allow;
 use relive_store::chosen_process;
 use relive_store::failure::{describe_process, failed_process};
 use relive_trace::control::debugger::Moment;
@@ -55,7 +55,7 @@ pub(super) fn run(options: &CoreArgs) -> Result<u8> {
     let allow = Allow { processor: options.allow_processor, ..Allow::default() };
     let needs = Needs::SelfContained(JobReplayOptions { allow, quiet: *quiet, verbose: false });
     let folder = fs::canonicalize(open::select(open::find_to_replay(options.trace.as_deref())?, *rank, needs)?)?;
-    let replayer = Replayer::open(&folder, &embedded::runtime()?, allow)?;
+    let replayer = open::replayer(&folder, allow)?;
     let recording = replayer.recording();
     let chosen =
         options.process.as_deref().map(|choice| chosen_process::resolve(choice, recording, &folder)).transpose()?;

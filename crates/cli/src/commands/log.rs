@@ -4,7 +4,7 @@ use crate::exit::{self, ExitWith};
 use crate::mpi::replay::JobReplayOptions;
 use crate::open::{self, Needs};
 use crate::progress::ReplayBar;
-use crate::{embedded, message, missing, output};
+use crate::{message, missing, output};
 use anyhow::{Context, Result};
 use clap::{ArgGroup, Args};
 use relive_checkpoints::position;
@@ -138,7 +138,7 @@ pub(super) fn run(options: LogArgs) -> Result<u8> {
     let failure = format!("log {}", options.trace.as_ref().unwrap_or(&trace).display());
     let needs = Needs::SelfContained(JobReplayOptions { allow, quiet: options.quiet, verbose: false });
     let folder = std::fs::canonicalize(open::select(trace, rank, needs)?)?;
-    let replayer = Replayer::open(&folder, &embedded::runtime()?, allow)?;
+    let replayer = open::replayer(&folder, allow)?;
     let recording = replayer.recording();
     let chosen =
         options.process.as_deref().map(|choice| chosen_process::resolve(choice, recording, &folder)).transpose()?;

@@ -43,9 +43,8 @@ impl Trace {
         if is_library(folder) {
             return Ok(Self::Library(LibraryTrace::open(folder)?));
         }
-        let runtime = embedded::runtime()?;
         if !job::is_job(folder) {
-            return Ok(Self::Program(Box::new(Replayer::open(folder, &runtime, allow)?)));
+            return Ok(Self::Program(Box::new(crate::open::replayer(folder, allow)?)));
         }
         Self::of_job(JobTrace::open(folder)?, allow)
     }

@@ -36,6 +36,7 @@ mod crashes;
 pub mod divergence;
 pub mod ending;
 mod error;
+mod failed_lookup;
 mod gaps;
 mod instrument;
 mod logging;

@@ -5,7 +5,7 @@
 
 use crate::ring::Ring;
 use crate::{HUNT_PREFIX, RECIPE, event_log, file_store, solution, source_facts};
-use relive_trace::derived::{ATOMICS_REFUTED, DERIVED, INVALIDATED};
+use relive_trace::derived::{ATOMICS_REFUTED, DERIVED, FAILED_LOOKUP, INVALIDATED};
 use relive_trace::job::{JOB, Job};
 use relive_trace::manifest::MANIFEST;
 use relive_trace::mpi::marks;
@@ -28,11 +28,12 @@ const RECORDED: [&str; 9] = [
     marks::WARNED,
 ];
 /// The files that replays and analyses add.
-const DERIVED_FILES: [&str; 13] = [
+const DERIVED_FILES: [&str; 14] = [
     DERIVED,
     ".derived.order.new",
     INVALIDATED,
     ATOMICS_REFUTED,
+    FAILED_LOOKUP,
     solution::FILE,
     source_facts::FILE,
     RECIPE,

@@ -34,6 +34,8 @@ pub const DERIVED: &str = "derived.order";
 pub const INVALIDATED: &str = "derived.refuted";
 /// The file whose presence says that a replay has matched the recording only without its atomic events.
 pub const ATOMICS_REFUTED: &str = "atomics.refuted";
+/// The file that says whether the recording replays only with the error of a failed lookup in the program's heap.
+pub const FAILED_LOOKUP: &str = "lookup.failed";
 /// First bytes of the file.
 pub const DERIVED_MAGIC: [u8; 8] = *b"RLVORDR\x01";
 const HEAD_BYTES: usize = 32;
@@ -166,6 +168,19 @@ impl DerivedOrder {
     pub fn refute_atomics(folder: &Path, recording: &Recording) {
         let written = create_private(&folder.join(ATOMICS_REFUTED));
         let _ = written.and_then(|mut file| file.write_all(&recording.digest().to_le_bytes()));
+    }
+
+    /// What [`DerivedOrder::note_failed_lookup`] has noted for this recording, if it was called.
+    pub fn keeps_failed_lookup(folder: &Path, recording: &Recording) -> Option<bool> {
+        let bytes = fs::read(folder.join(FAILED_LOOKUP)).ok()?;
+        Some(bytes.strip_prefix(&recording.digest().to_le_bytes())? == [1])
+    }
+
+    /// Notes whether the recording needs the error of a failed lookup in the program's heap. If the trace is read-only,
+    /// each replay has to find this out again.
+    pub fn note_failed_lookup(folder: &Path, recording: &Recording, is_kept: bool) {
+        let bytes = [&recording.digest().to_le_bytes()[..], &[is_kept.into()]].concat();
+        let _ = create_private(&folder.join(FAILED_LOOKUP)).and_then(|mut file| file.write_all(&bytes));
     }
 
     /// Reads an order from memory.

@@ -113,4 +113,6 @@ quirks! {
     shows_mpi_modules before 20,
     /// `syslog` loads the time zone first, and then runs beside other threads' calls that use the time zone.
     runs_syslog_beside_time_zone before 20,
+    /// The error of a lookup that has failed may stay in the program's heap. That depends on the compiler of the runtime.
+    may_keep_failed_lookup before 20,
 }

@@ -56,6 +56,9 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
         report_differences(&replayer, options);
     }
     let is_debugged = options.gdb || options.serve.is_some();
+    if is_debugged {
+        replayer.probe_failed_lookup()?;
+    }
     let chosen = options.process.as_ref().map(|choice| chosen_process::resolve(choice, replayer.recording(), folder));
     let replayer = match chosen.transpose()? {
         // Only a process that runs on its own can skip to its last snapshot.
@@ -174,6 +177,11 @@ fn replay_once(replayer: &Replayer, options: &ReplayArgs, output: Option<&mut Ta
             tap.restart();
         }
         replayed = replayer.run_again(&rule, &replayed, output.as_deref_mut().map(as_writer))?;
+    }
+    if replayed.has_diverged()
+        && let Some(matched) = replayer.run_with_failed_lookup(&replayed, output.as_deref_mut().map(as_writer))?
+    {
+        replayed = matched;
     }
     if let Ending::Diverged(report) = &replayed.ending
         && let Some(matched) = replayer.run_without_atomics(&replayed, output.map(as_writer))?

@@ -2,11 +2,10 @@
 
 use super::args::ReplayArgs;
 use super::divergence::{details, record_command, replay_command};
-use crate::{embedded, message};
+use crate::message;
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use relive_search::{Searched, Status, Verdict, search};
-use relive_session::replay::Replayer;
 use relive_timeline::printable;
 use relive_trace::job::is_job;
 use relive_trace::library::is_library;
@@ -24,7 +23,7 @@ pub(super) fn solves(folder: &Path, options: &ReplayArgs) -> Result<bool> {
             folder.display()
         );
     }
-    let replayer = Replayer::open(folder, &embedded::runtime()?, options.allow())?;
+    let replayer = crate::open::replayer(folder, options.allow())?;
     let bar = if options.quiet { ProgressBar::hidden() } else { ProgressBar::new(100) };
     bar.set_style(ProgressStyle::with_template("searching {wide_bar} {pos} % verified, attempt {msg}")?);
     let start = Instant::now();

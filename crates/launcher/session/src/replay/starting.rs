@@ -115,6 +115,7 @@ impl Replayer {
             (flag::SINGLE_PROCESS, self.selection.only().is_some()),
             (flag::DRIVEN | flag::RELAXED_ORDER, self.is_solved()),
             (flag::REBUILT, self.rebuilt),
+            (flag::KEEPS_FAILED_LOOKUP, self.keeps_failed_lookup()),
         ];
         flags.into_iter().filter(|&(_, holds)| holds).fold(self.instrument.flags, |all, (flag, _)| all | flag)
     }

@@ -8,6 +8,13 @@ use super::{Attempt, Ending, Policy, ReplayError, Replayed, Replayer};
 use relive_trace::derived::DerivedOrder;
 use std::io::Write;
 
+impl Replayed {
+    /// Whether the replay has ended at a divergence, or has gone on after one that counts as a failure.
+    pub fn has_diverged(&self) -> bool {
+        matches!(self.ending, Ending::Diverged(_)) || self.nonfatal.as_ref().is_some_and(|passed| passed.is_failure)
+    }
+}
+
 impl Replayer {
     /// Leaves out the atomic events if an earlier replay has matched the recording only without them.
     #[must_use]
@@ -36,8 +43,7 @@ impl Replayer {
         other.recording.drop_atomics();
         let attempt = Attempt { echoed: before.echoed, uses_relaxed_order: false };
         let replayed = other.attempt(&Policy::Timestamps, attempt, output)?;
-        let has_failed = replayed.nonfatal.as_ref().is_some_and(|passed| passed.is_failure);
-        if has_failed || matches!(replayed.ending, Ending::Diverged(_)) {
+        if replayed.has_diverged() {
             return Ok(None);
         }
         if matches!(replayed.ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_)) {

@@ -7,7 +7,10 @@
 
 use core::ffi::{CStr, c_char, c_int, c_uint, c_void};
 use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use relive_rt::Mode;
+use relive_rt::state::control;
 use relive_sys::image::real_symbol::{self, next_default_symbol, next_symbol};
+use relive_trace::control::flag;
 
 /// The next definition of a function in the search order, identified by name and optionally by symbol version.
 #[derive(Debug)]
@@ -100,7 +103,12 @@ pub(crate) fn look_up_all() {
     if are_all_looked_up() || ALL_LOOKED_UP.swap(true, Ordering::Relaxed) {
         return;
     }
-    all().iter().filter(|real| real.known() == 0).for_each(|real| real.look_up_if_present());
+    // Some builds of older releases made this lookup last, and did not clear its error.
+    let keeps_error = control::process_mode() == Mode::Replay && control::has_flag(flag::KEEPS_FAILED_LOOKUP);
+    let is_last = |real: &Real| keeps_error && real.name == c"_Unwind_Backtrace";
+    let unknown = || all().iter().filter(|real| real.known() == 0);
+    unknown().filter(|real| !is_last(real)).for_each(|real| real.look_up_if_present());
+    unknown().filter(|real| is_last(real)).for_each(|real| real.set_address(real.find()));
 }
 
 fn all() -> &'static [&'static Real] {

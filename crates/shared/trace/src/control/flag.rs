@@ -65,3 +65,5 @@ pub const KEEPS_VERDICT: u32 = 1 << 19;
 pub const SYSCALL: u32 = 64;
 /// Those programs do that the preloaded library cannot record.
 pub const SYSCALL_IF_NEEDED: u32 = 128;
+/// Replay: the error of the runtime's last lookup stays in the program's heap, as it did in the recording.
+pub const KEEPS_FAILED_LOOKUP: u32 = 1 << 21;

@@ -1,0 +1,75 @@
+//! Replays a trace of an older release whose runtime has left the error of a failed `dlsym` in the program's heap.
+//!
+//! Up to format 19, the error stayed if the linker had placed the failing lookup last. It does so when those releases are
+//! built with Rust 1.100, and did not with the compilers of their time. The trace does not say which compiler it was, so
+//! only a replay can tell.
+
+use super::{Attempt, Ending, Policy, ReplayError, Replayed, Replayer};
+use relive_trace::control::flag;
+use relive_trace::derived::DerivedOrder;
+use std::io::{self, Write};
+
+impl Replayer {
+    fn may_keep_failed_lookup(&self) -> bool {
+        let manifest = &self.recording.manifest;
+        // An MPI library loads libgcc_s, and the lookup then succeeds.
+        let may_fail = manifest.mpi.is_none() && self.recording.is_preloaded(0);
+        manifest.quirks().may_keep_failed_lookup && manifest.environment_recorded && may_fail
+    }
+
+    /// Whether an earlier replay has matched the recording only with that error in the heap.
+    pub(super) fn keeps_failed_lookup(&self) -> bool {
+        self.may_keep_failed_lookup() && DerivedOrder::keeps_failed_lookup(&self.folder, &self.recording) == Some(true)
+    }
+
+    /// Finds out by silent replays whether the trace needs that error, unless that is known. An analysis or a debugger
+    /// cannot start again when it diverges.
+    ///
+    /// # Errors
+    /// As [`Replayer::run`].
+    pub fn probe_failed_lookup(&self) -> Result<(), ReplayError> {
+        if !self.may_keep_failed_lookup() || DerivedOrder::keeps_failed_lookup(&self.folder, &self.recording).is_some()
+        {
+            return Ok(());
+        }
+        let plain = Self::open(&self.folder, &self.runtime, self.allow)?.silent();
+        let replayed = plain.run(&Policy::Timestamps, Some(&mut io::sink()))?;
+        let needs_no_error = if replayed.has_diverged() {
+            plain.run_with_failed_lookup(&replayed, Some(&mut io::sink()))?.is_none()
+        } else {
+            matches!(replayed.ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_))
+        };
+        if needs_no_error {
+            DerivedOrder::note_failed_lookup(&self.folder, &self.recording, false);
+        }
+        Ok(())
+    }
+
+    /// Retries with that error in the heap after the attempt `before` has diverged. Returns `None` unless the trace
+    /// allows that, and the retry matches the recording. Output that has been echoed is not echoed again.
+    ///
+    /// # Errors
+    /// As [`Replayer::run`].
+    pub fn run_with_failed_lookup(
+        &self,
+        before: &Replayed,
+        output: Option<&mut (dyn Write + Send)>,
+    ) -> Result<Option<Replayed>, ReplayError> {
+        if !self.may_keep_failed_lookup() || self.keeps_failed_lookup() || !self.can_retry() {
+            return Ok(None);
+        }
+        let opened = Self::open(&self.folder, &self.runtime, self.allow)?;
+        let mut other = Self { selection: self.selection.clone(), instrument: self.instrument.clone(), ..opened };
+        other.instrument.flags |= flag::KEEPS_FAILED_LOOKUP;
+        let attempt = Attempt { echoed: before.echoed, uses_relaxed_order: false };
+        let replayed = other.attempt(&Policy::Timestamps, attempt, output)?;
+        if replayed.has_diverged() {
+            return Ok(None);
+        }
+        if matches!(replayed.ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_)) {
+            log::debug!("only a replay that keeps the failed lookup matched the recording, so later ones keep it");
+            DerivedOrder::note_failed_lookup(&self.folder, &self.recording, true);
+        }
+        Ok(Some(replayed))
+    }
+}
