@@ -153,7 +153,9 @@ impl Replayed {
     fn new(ending: Ending, shared: &ControlBlock) -> Self {
         let control = shared.control();
         Self {
-            echoed: control.output_bytes.each_ref().map(|bytes| bytes.load(Relaxed)),
+            // A retry may diverge earlier than the attempt before it.
+            echoed: [0, 1]
+                .map(|at| control.output_bytes[at].load(Relaxed).max(control.output_bytes_before[at].load(Relaxed))),
             events: 0,
             ending,
             nonfatal: None,
