@@ -4,6 +4,7 @@
 //! in `crates/cli/tests/cli/released.rs`.
 
 use crate::run::{self, Failure, Outcome, at};
+use crate::setup::conda;
 use crate::test::stage;
 use std::fs;
 use std::path::Path;
@@ -29,18 +30,34 @@ pub(crate) fn command(args: &[String]) -> Outcome {
 pub(crate) fn build_all() -> Outcome {
     let releases = run::root().join("target/released");
     let scratch = releases.join("build");
-    for commit in RELEASES.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split(' ').next()) {
+    let lines = RELEASES.lines().filter(|line| !line.starts_with('#'));
+    let commits: Vec<&str> = lines.filter_map(|line| line.split(' ').next()).collect();
+    for (index, commit) in commits.iter().enumerate() {
         let folder = releases.join(commit);
         if !folder.join("relive").exists() {
             println!("released: building {commit}");
             extract(commit, &folder)?;
-            build(commit, &folder, &scratch)?;
+            let cargo = if index + 1 == commits.len() { run::cargo(&[]) } else { cargo_of_their_time()? };
+            build(cargo, commit, &folder, &scratch)?;
         }
     }
     if scratch.exists() {
         fs::remove_dir_all(&scratch).map_err(at(&scratch))?;
     }
     Ok(())
+}
+
+/// The Cargo and the compiler with which the releases were made, from conda-forge.
+///
+/// What a runtime records depends on its compiler: with Rust 1.100, formats 14 and 16 record other signals. Only the
+/// latest release is built with the current compiler, because its users may build it that way too.
+fn cargo_of_their_time() -> Outcome<Command> {
+    let folder = run::root().join("target/released-rust");
+    conda::install(&folder, &["rust=1.95"])?;
+    let mut cargo = Command::new(folder.join("conda/bin/cargo"));
+    // That compiler's own linker would link against another glibc.
+    cargo.env("RUSTC", folder.join("conda/bin/rustc")).env("CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER", "cc");
+    Ok(cargo)
 }
 
 /// Makes `folder` a copy of the sources of `commit`.
@@ -59,9 +76,9 @@ fn extract(commit: &str, folder: &Path) -> Outcome {
 }
 
 /// Builds the sources in `folder`, and moves the programs there. `relive` comes last, and marks the build as complete.
-fn build(commit: &str, folder: &Path, scratch: &Path) -> Outcome {
+fn build(mut cargo: Command, commit: &str, folder: &Path, scratch: &Path) -> Outcome {
     let has_rpc = folder.join(RPC_EXAMPLE).exists();
-    let mut cargo = run::cargo(&["build", "--quiet", "--locked", "--bin=relive"]);
+    cargo.args(["build", "--quiet", "--locked", "--bin=relive"]);
     if has_rpc {
         cargo.arg("--example=queens");
     }
