@@ -210,7 +210,11 @@ fn temporary(name: &[u8]) -> Option<[u8; NAME_MAX]> {
     *fresh.get_mut(at)? = b'.';
     while id > 0 {
         at += 1;
-        *fresh.get_mut(at).filter(|_| at + 1 < NAME_MAX)? = b'0' + (id % 10) as u8;
+        // The last byte stays the terminator.
+        if at + 1 >= NAME_MAX {
+            return None;
+        }
+        fresh[at] = b'0' + (id % 10) as u8;
         id /= 10;
     }
     Some(fresh)
