@@ -142,8 +142,7 @@ pub(crate) fn analyse_until_stopped(
     settings: &Settings<'_>,
 ) -> Result<(Report, OrInterrupted<SavedRaces>)> {
     let options = report_options(settings)?;
-    let replayer = crate::open::replayer(folder, settings.allow)?;
-    let replayer = replayer.within(settings.time.unwrap_or(Duration::MAX));
+    let replayer = crate::open::replayer_within(folder, settings.allow, settings.time)?;
     let replayer = match settings.for_hunt {
         None => replayer,
         Some(ForHunt::Races) => scope::without_tools(replayer),

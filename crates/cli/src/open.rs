@@ -3,6 +3,7 @@
 //! That may take a while: a packed trace is unpacked, and the self-contained trace of a rank is derived by a replay.
 
 use crate::embedded;
+use crate::exit::{self, ExitWith};
 use crate::mpi::replay;
 use crate::progress::{advance, bar};
 use anyhow::{Context, Result, bail};
@@ -13,6 +14,7 @@ use relive_store::ring::Ring;
 use relive_store::unpack::{PackedTrace, is_packed};
 use relive_trace::job;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The subfolder of the cache for unpacked traces.
 const UNPACKED: &str = "unpacked";
@@ -98,6 +100,22 @@ pub(crate) fn select(folder: PathBuf, rank: Option<u32>, needs: Needs) -> Result
 /// format, this may take a silent replay or two, once.
 pub(crate) fn replayer(folder: &Path, allow: Allow) -> Result<Replayer> {
     let replayer = Replayer::open(folder, &embedded::runtime()?, allow)?;
-    replayer.probe_failed_lookup()?;
+    probe(&replayer)?;
     Ok(replayer)
+}
+
+/// Like [`replayer`], for a race analysis. With a `time`, it makes no silent replay, which could take longer than that.
+pub(crate) fn replayer_within(folder: &Path, allow: Allow, time: Option<Duration>) -> Result<Replayer> {
+    match time {
+        Some(time) => Ok(Replayer::open(folder, &embedded::runtime()?, allow)?.within(time)),
+        None => replayer(folder, allow),
+    }
+}
+
+/// Makes those silent replays, if the trace needs them. An interruption ends the command.
+pub(crate) fn probe(replayer: &Replayer) -> Result<()> {
+    match replayer.probe_failed_lookup()? {
+        Some(signal) => Err(ExitWith { code: exit::of_signal(signal), message: String::new() }.into()),
+        None => Ok(()),
+    }
 }

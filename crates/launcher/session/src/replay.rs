@@ -48,6 +48,7 @@ mod processes;
 mod processor;
 mod progress;
 mod rank;
+mod retry;
 mod selection;
 mod snapshots;
 mod starting;

@@ -57,7 +57,7 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
     }
     let is_debugged = options.gdb || options.serve.is_some();
     if is_debugged {
-        replayer.probe_failed_lookup()?;
+        crate::open::probe(&replayer)?;
     }
     let chosen = options.process.as_ref().map(|choice| chosen_process::resolve(choice, replayer.recording(), folder));
     let replayer = match chosen.transpose()? {

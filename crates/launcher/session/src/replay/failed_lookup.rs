@@ -4,7 +4,7 @@
 //! built with Rust 1.100, and did not with the compilers of their time. The trace does not say which compiler it was, so
 //! only a replay can tell.
 
-use super::{Attempt, Ending, Policy, ReplayError, Replayed, Replayer};
+use super::{Ending, Policy, ReplayError, Replayed, Replayer};
 use relive_trace::control::flag;
 use relive_trace::derived::DerivedOrder;
 use std::io::{self, Write};
@@ -23,26 +23,29 @@ impl Replayer {
     }
 
     /// Finds out by silent replays whether the trace needs that error, unless that is known. An analysis or a debugger
-    /// cannot start again when it diverges.
+    /// cannot start again when it diverges. Returns the signal that has interrupted those replays, if one has.
     ///
     /// # Errors
     /// As [`Replayer::run`].
-    pub fn probe_failed_lookup(&self) -> Result<(), ReplayError> {
+    pub fn probe_failed_lookup(&self) -> Result<Option<i32>, ReplayError> {
         if !self.may_keep_failed_lookup() || DerivedOrder::keeps_failed_lookup(&self.folder, &self.recording).is_some()
         {
-            return Ok(());
+            return Ok(None);
         }
         let plain = Self::open(&self.folder, &self.runtime, self.allow)?.silent();
-        let replayed = plain.run(&Policy::Timestamps, Some(&mut io::sink()))?;
-        let needs_no_error = if replayed.has_diverged() {
-            plain.run_with_failed_lookup(&replayed, Some(&mut io::sink()))?.is_none()
-        } else {
-            matches!(replayed.ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_))
-        };
-        if needs_no_error {
+        let mut replayed = plain.run(&Policy::Timestamps, Some(&mut io::sink()))?;
+        if replayed.has_diverged()
+            && let Some(retried) = plain.run_with_failed_lookup(&replayed, Some(&mut io::sink()))?
+        {
+            replayed = retried;
+        }
+        if let Ending::Interrupted(signal) = replayed.ending {
+            return Ok(Some(signal));
+        }
+        if !self.keeps_failed_lookup() {
             DerivedOrder::note_failed_lookup(&self.folder, &self.recording, false);
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Retries with that error in the heap after the attempt `before` has diverged. Returns `None` unless the trace
@@ -58,18 +61,13 @@ impl Replayer {
         if !self.may_keep_failed_lookup() || self.keeps_failed_lookup() || !self.can_retry() {
             return Ok(None);
         }
-        let opened = Self::open(&self.folder, &self.runtime, self.allow)?;
-        let mut other = Self { selection: self.selection.clone(), instrument: self.instrument.clone(), ..opened };
+        let mut other = self.reopened()?;
         other.instrument.flags |= flag::KEEPS_FAILED_LOOKUP;
-        let attempt = Attempt { echoed: before.echoed, uses_relaxed_order: false };
-        let replayed = other.attempt(&Policy::Timestamps, attempt, output)?;
-        if replayed.has_diverged() {
-            return Ok(None);
-        }
-        if matches!(replayed.ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_)) {
+        let replayed = other.retry(before, output)?;
+        if replayed.as_ref().is_some_and(Replayed::has_matched) {
             log::debug!("only a replay that keeps the failed lookup matched the recording, so later ones keep it");
             DerivedOrder::note_failed_lookup(&self.folder, &self.recording, true);
         }
-        Ok(Some(replayed))
+        Ok(replayed)
     }
 }

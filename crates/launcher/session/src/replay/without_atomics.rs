@@ -4,16 +4,9 @@
 //! replay diverges. It may still match when none is ordered, as a parallel loop does whose result is the same whichever
 //! thread computes a part. So the atomics level is never a worse choice than the sync level.
 
-use super::{Attempt, Ending, Policy, ReplayError, Replayed, Replayer};
+use super::{ReplayError, Replayed, Replayer};
 use relive_trace::derived::DerivedOrder;
 use std::io::Write;
-
-impl Replayed {
-    /// Whether the replay has ended at a divergence, or has gone on after one that counts as a failure.
-    pub fn has_diverged(&self) -> bool {
-        matches!(self.ending, Ending::Diverged(_)) || self.nonfatal.as_ref().is_some_and(|passed| passed.is_failure)
-    }
-}
 
 impl Replayer {
     /// Leaves out the atomic events if an earlier replay has matched the recording only without them.
@@ -38,18 +31,13 @@ impl Replayer {
         if self.is_solved() || !self.recording.can_drop_atomics() || !self.can_retry() {
             return Ok(None);
         }
-        let opened = Self::open(&self.folder, &self.runtime, self.allow)?;
-        let mut other = Self { selection: self.selection.clone(), instrument: self.instrument.clone(), ..opened };
+        let mut other = self.reopened()?;
         other.recording.drop_atomics();
-        let attempt = Attempt { echoed: before.echoed, uses_relaxed_order: false };
-        let replayed = other.attempt(&Policy::Timestamps, attempt, output)?;
-        if replayed.has_diverged() {
-            return Ok(None);
-        }
-        if matches!(replayed.ending, Ending::AsRecorded(_) | Ending::RecordingEnds(_)) {
+        let replayed = other.retry(before, output)?;
+        if replayed.as_ref().is_some_and(Replayed::has_matched) {
             log::debug!("only a replay without atomic events matched the recording, so later ones leave them out");
             DerivedOrder::refute_atomics(&self.folder, &self.recording);
         }
-        Ok(Some(replayed))
+        Ok(replayed)
     }
 }
