@@ -2,6 +2,8 @@
 # Lets a release record layout.c, and stores its traces in traces/FORMAT.tar.xz. Run it as root, once for each release.
 # usage: store.sh RELIVE FORMAT LEVEL...
 #
+# traces/19-rust-1.100.tar.xz is from that release as Rust 1.100 builds it, whose programs get another heap.
+#
 # The traces are unpacked packs without their copies of glibc and libgcc. `cargo xtask setup` installs those very builds.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)

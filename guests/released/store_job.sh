@@ -18,4 +18,6 @@ unshare --mount --net --uts env -i PATH=/usr/sbin:/usr/bin:/bin HOME=/mnt sh -ec
     ./relive record -o job mpiexec.mpich -n 3 ./guest </dev/null | cat >job.stdout
     gcc -g -pthread -o eviction eviction.c
     ./relive hunt --why --seed 1 -o found ./eviction || cp found/recipe.json .'
+# The copies of the system's libraries would take megabytes. The copy of the loader's cache stays.
+rm -f job/rank-*/lib*.kept-* job/rank-*/ld-linux*.kept-* job/rank-*/copies.list
 tar -cJf "$here/traces/$2-job.tar.xz" guest job job.stdout eviction.c recipe.json
