@@ -12,6 +12,7 @@ const TOOLS: [&str; 2] = ["mdbook=0.5", "lychee=0.23"];
 const FILES: [&str; 13] = [
     "README.md",
     "ARCHITECTURE.md",
+    "CHANGELOG.md",
     "CONTRIBUTING.md",
     "SECURITY.md",
     "LICENSE-APACHE",

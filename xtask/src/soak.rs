@@ -97,7 +97,7 @@ impl Server {
         let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
         let port = free.map_err(|error| other(&format!("find a free port: {error}")))?.port();
         let mut command = Command::new(relive);
-        command.args(["record", "--environment", "-o"]).arg(trace).args(["--", "memcached", "-t", "4", "-U", "0"]);
+        command.args(["record", "--require-inputs", "-o"]).arg(trace).args(["--", "memcached", "-t", "4", "-U", "0"]);
         // When started as root, memcached switches to another user, as it does as a service.
         command.args(["-u", "nobody", "-l", "127.0.0.1", "-p", &port.to_string()]).stdin(Stdio::null());
         let line = run::line_of(&command);

@@ -1,15 +1,30 @@
 //! The flags and value parsers that several commands have.
 
 use clap::Args;
+use relive_session::replay::Allow;
 use std::time::Duration;
 
-/// The option of every command that replays an MPI job or a rank.
+/// The options of every command that replays.
 #[derive(Clone, Copy, Debug, Default, Args)]
-pub(crate) struct OtherData {
-    /// Replay even if MPI or RPC messages, or the output of an MPI job, differ from the recording, as happens if they
-    /// contain addresses or uninitialised bytes; or if output differs that the program computes from a redacted variable
-    #[arg(id = "allow_other_data", long = "allow-other-data")]
-    pub(crate) is_allowed: bool,
+pub(crate) struct Permissions {
+    /// Replay even if MPI or RPC messages differ from the recording, as happens if they contain addresses or uninitialised
+    /// bytes; or the output of a program that runs again; or the bytes of a pwrite; or output that the program computes
+    /// from a redacted variable
+    #[arg(long = "allow-other-data")]
+    pub(crate) other_data: bool,
+    /// Run the program for real, so that it writes its files and sends its packets again
+    ///
+    /// A trace without inputs needs that. An MPI job then runs on the real library even if its trace has the inputs, and
+    /// relive first names the files that it may replace.
+    #[arg(long)]
+    pub(crate) run_again: bool,
+}
+
+impl Permissions {
+    /// What a replay of the recorded build may do. `processor` stands for `--allow-processor`.
+    pub(crate) fn allow(self, processor: bool) -> Allow {
+        Allow { rebuilt: false, processor, other_data: self.other_data, run_again: self.run_again }
+    }
 }
 
 /// The smallest value of `--max-size`. A smaller trace would hold almost nothing.

@@ -41,3 +41,6 @@ mod tests {
         assert_eq!(flatten("cannot open x:\n  no such file\r\n"), "cannot open x:; no such file");
     }
 }
+
+/// Said before a replay without inputs, even with `--quiet`.
+pub(crate) const RUNS_AGAIN: &str = "the trace has no inputs, so the program runs again, on real files and sockets";

@@ -41,7 +41,11 @@ pub(crate) fn report_outdated(replayer: &Replayer, offers_rebuilt: bool) {
         1 => format!("{name} has changed since the recording, so the trace's copy runs"),
         count => format!("{name} and {} more have changed since the recording, so the trace's copies run", count - 1),
     };
-    let advice = if offers_rebuilt && first.exists() { "; --allow-rebuilt runs the new build" } else { "" };
+    let advice = match (offers_rebuilt && first.exists(), replayer.recording().manifest.holds_order()) {
+        (false, _) => "",
+        (true, false) => "; --allow-rebuilt runs the new build",
+        (true, true) => "; --allow-rebuilt --run-again runs the new build, which writes its files again",
+    };
     message::say(line + advice);
 }
 

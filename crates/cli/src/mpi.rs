@@ -4,6 +4,7 @@
 //! and summarises the result.
 
 pub(crate) mod from_inputs;
+mod kind;
 pub(crate) mod replay;
 
 use crate::exit::{self, ExitWith};

@@ -86,13 +86,10 @@ pub(crate) fn select(folder: PathBuf, rank: Option<u32>, needs: Needs) -> Result
         (true, None) => {
             bail!("open trace {}: it is the trace of an MPI job; name a rank with --rank N", folder.display())
         }
-        (true, Some(rank)) => {
-            let trace = JobTrace::open(&folder)?;
-            match needs {
-                Needs::Recorded => Ok(trace.rank_folder(rank)?),
-                Needs::SelfContained(deriving) => replay::self_contained(&trace, rank, deriving),
-            }
-        }
+        (true, Some(rank)) => match needs {
+            Needs::Recorded => Ok(JobTrace::open(&folder)?.rank_folder(rank)?),
+            Needs::SelfContained(how) => replay::JobReplay::open(&folder, how)?.self_contained(rank),
+        },
     }
 }
 

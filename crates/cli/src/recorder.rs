@@ -81,8 +81,7 @@ pub(crate) fn record_into(
     memory: Option<&Memory>,
     create: impl FnOnce() -> Result<TraceFolder>,
 ) -> Result<(PathBuf, Recorded)> {
-    let is_order_of_rank = member.is_some() && options.order_only;
-    let level = if is_order_of_rank { Level::Sync } else { level_of(options)? };
+    let level = level_of(options, member.is_some())?;
     let chaos = options.chaos.parameters();
     let environment = records_environment(options, program, level)?;
     let runtime = embedded::runtime()?;
@@ -101,6 +100,7 @@ pub(crate) fn record_into(
             folder: &folder,
             version: env!("CARGO_PKG_VERSION"),
             environment,
+            is_order_only: options.order_only && !options.leaves_out_inputs,
             level,
             chooses_level: options.level == args::Level::Auto && level == Level::Sync && environment,
             syscall_level: if environment && member.is_none() {
@@ -145,15 +145,17 @@ pub(crate) fn record_into(
     Ok((folder, recorded))
 }
 
-/// The level that the options ask for. `--level auto` starts from the sync level.
-fn level_of(options: &RecordArgs) -> Result<Level> {
+/// The level that the options ask for. `--level auto` starts from the sync level. `--chaos` schedules the threads of a
+/// program, and the messages of a rank.
+fn level_of(options: &RecordArgs, is_rank: bool) -> Result<Level> {
+    let schedules = options.chaos.is_on && !is_rank;
     let learns = options.learn || options.learnt.is_some();
     Ok(match options.level {
         args::Level::Serial | args::Level::Syscall if learns => {
             bail!("record: --learn and --learnt are for --level atomics; leave them out")
         }
-        args::Level::Auto | args::Level::Serial | args::Level::Syscall if options.chaos.is_on => Level::Serial,
-        _ if options.chaos.is_on => bail!("record: --chaos needs the serial level; leave out --level"),
+        args::Level::Auto | args::Level::Serial | args::Level::Syscall if schedules => Level::Serial,
+        _ if schedules => bail!("record: --chaos needs the serial level; leave out --level"),
         args::Level::Serial | args::Level::Syscall => Level::Serial,
         args::Level::Atomics => Level::Atomics,
         _ if learns => Level::Atomics,
@@ -181,12 +183,12 @@ fn records_environment(options: &RecordArgs, program: &Program, level: Level) ->
     };
     let path = program.path.display();
     let is_implied = options.messages || options.then.is_some() || options.cpu.is_some() || level != Level::Sync;
-    if options.environment || is_implied || program.lacks_glibc().is_some() {
+    if options.require_inputs || is_implied || program.lacks_glibc().is_some() {
         bail!("record {path}: {}", final_obstacle(&program.executable).unwrap_or(why));
     }
-    // Warn even with `--quiet`, because a replay of this recording will have side effects.
+    // Warn even with `--quiet`, because this recording replays only with side effects.
     message::say(format_args!(
-        "the inputs of {path} are not recorded: {why}; a replay will read and write files again"
+        "the inputs of {path} are not recorded: {why}; only `relive replay --run-again` replays it, on real files"
     ));
     Ok(false)
 }

@@ -8,7 +8,7 @@ pub(crate) mod ranks;
 mod trace;
 
 use crate::exit::{self, ExitWith, OWN_FAILURE};
-use crate::flags::OtherData;
+use crate::flags::Permissions;
 use crate::{detector, message, open};
 use anyhow::{Context, Result};
 use clap::Args;
@@ -30,7 +30,7 @@ pub(crate) struct TimelineArgs {
     #[arg(long)]
     allow_processor: bool,
     #[command(flatten)]
-    other_data: OtherData,
+    permissions: Permissions,
     /// Print only the result and errors
     #[arg(short, long)]
     quiet: bool,
@@ -52,7 +52,7 @@ impl Loaded {
 
 impl TimelineArgs {
     fn allow(&self) -> Allow {
-        Allow { rebuilt: false, processor: self.allow_processor, other_data: self.other_data.is_allowed }
+        self.permissions.allow(self.allow_processor)
     }
 
     /// Loads the timeline. `marks_races` runs the race detector unless the trace has its results.
@@ -85,9 +85,9 @@ impl TimelineArgs {
                 built => return built?.with_context(fail),
             }
         }
+        trace.announce(self.allow())?;
         if !self.quiet {
-            let effects = if trace.has_inputs() { "" } else { "; the program reads and writes its files again" };
-            message::say(format_args!("replaying once to collect the events{effects}"));
+            message::say("replaying once to collect the events");
         }
         let mut logs = EventLogs::create(folder).with_context(fail)?;
         let diverged = match trace.collect(&mut logs, self.allow(), self.quiet)? {

@@ -158,7 +158,7 @@ fn one(paths: &Paths, case: &Case, options: &Options) -> Measured {
 fn round(paths: &Paths, case: &Case, small: bool, is_native_first: bool) -> Result<Round, String> {
     let mut native = Command::new(&case.command[0]);
     native.args(&case.command[1..]);
-    let mut record = paths.relive(&["record", "--level=sync", "--environment", "-q", "-o"]);
+    let mut record = paths.relive(&["record", "--level=sync", "--require-inputs", "-q", "-o"]);
     record.arg(paths.trace()).arg("--").args(&case.command);
     let time = |command| time(paths, case, command, small);
     let (native, recorded) = if is_native_first {

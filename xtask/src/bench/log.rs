@@ -24,7 +24,7 @@ fn record(paths: &Paths, level: &str, calls: u64) -> Result<()> {
 fn at_line(comment: &str) -> Result<String> {
     let source = std::fs::read_to_string(crate::run::root().join(GUEST))?;
     let index = source.lines().position(|line| line.ends_with(comment)).ok_or("the guest lacks a marked line")?;
-    Ok(format!("--at=cases.c:{}", index + 1))
+    Ok(format!("--line=cases.c:{}", index + 1))
 }
 
 /// The cells for `relive log` with `option`. Each round has a replay too.

@@ -18,6 +18,7 @@ pub(super) const DOC: &str = "share/doc/relive";
 const DOCUMENTS: &[&str] = &[
     "README.md",
     "ARCHITECTURE.md",
+    "CHANGELOG.md",
     "CONTRIBUTING.md",
     "SECURITY.md",
     "bench",

@@ -25,7 +25,7 @@ enum Group {
 /// launcher none of the program.
 const FOLDERS: &[(&str, Group, &str)] = &[
     ("crates/", Group::Published, "interface tape sync rpc"),
-    ("crates/shared/", Group::Shared, "order syscall-table mpi-table trace sys eventlog patch"),
+    ("crates/shared/", Group::Shared, "order syscall-table mpi-table trace sys eventlog patch output-copy"),
     ("crates/program/", Group::Program, "heap strategy happens-before dbi accesses rt rt-races rt-eventlog rt-mpi"),
     ("crates/program/fronts/", Group::Program, "start library preload"),
     (
@@ -54,7 +54,7 @@ const INDEPENDENT: &[(&str, &[&str])] = &[
     ("relive-patch", &["relive-sys"]),
     ("relive-dbi", &["relive-sys", "iced-x86"]),
     ("relive-start", &["relive-trace", "relive-sys", "relive-patch"]),
-    ("relive-library", &["relive-interface", "relive-tape", "relive-sys", "relive-eventlog"]),
+    ("relive-library", &["relive-interface", "relive-tape", "relive-sys", "relive-eventlog", "relive-output-copy"]),
 ];
 
 /// The most lines in the `src` folder of a crate of the launcher. A larger crate has more than one job.

@@ -2,12 +2,11 @@
 
 use super::{Cause, Finding, Request, in_process};
 use crate::exit::ExitWith;
-use crate::mpi::replay::JobReplayOptions;
+use crate::mpi::replay::{JobReplay, JobReplayOptions};
 use crate::timeline::blocked;
 use crate::timeline::ranks::Ranks;
 use anyhow::{Context, Result, bail};
 use indicatif::ProgressBar;
-use relive_mpi::JobTrace;
 use relive_processes::launch::supervise::Outcome;
 use relive_store::failure::describe_process;
 use relive_timeline::messages::{Buffers, Messages, Origin, Source};
@@ -27,19 +26,19 @@ pub(super) struct Start<'a> {
 
 pub(super) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
     let how = JobReplayOptions { allow: request.allow, quiet: request.quiet, verbose: false };
-    let ranks = &Ranks::new(JobTrace::open(&std::fs::canonicalize(folder)?)?, how);
-    let failed = ranks.trace.failed_first().map(|(rank, _)| rank);
+    let ranks = &Ranks { job: JobReplay::open(&std::fs::canonicalize(folder)?, how)? };
+    let failed = ranks.job.trace.failed_first().map(|(rank, _)| rank);
     let rank = request.rank.or(failed).unwrap_or(0);
-    let recorded = ranks.trace.rank_folder(rank)?;
+    let recorded = ranks.job.trace.rank_folder(rank)?;
     let cause = if failed.is_some() || !request.is_about_failure() || request.process.is_some() {
         in_process(&ranks.folder(rank)?, request, Some(&Start { ranks, rank }))?
     } else {
         let mut process =
             describe_process(&Recording::open(&recorded)?, &recorded, 0).context("read the rank: it has no process")?;
         let mut finding = Finding::NoFailure { crashed: None };
-        if ranks.trace.has_failed() {
+        if ranks.job.trace.has_failed() {
             process.outcome.take_if(|outcome| *outcome == Outcome::Exited(0));
-            finding = Finding::Hang(Box::new(blocked::report(ranks.trace.folder(), request.allow)?));
+            finding = Finding::Hang(Box::new(blocked::report(ranks.job.trace.folder(), request.allow)?));
         }
         Cause { trace: recorded, process, has_others: false, rank: None, finding, left: None, allow: request.allow }
     };
@@ -61,17 +60,17 @@ fn is_writer(messages: &Messages, index: usize, rank: u32, received: &Received) 
 impl Start<'_> {
     /// How the rank has ended, if it has called `MPI_Abort`.
     pub(super) fn abort(&self) -> Option<Outcome> {
-        let (_, calls) = self.ranks.trace.failed_first().filter(|&(rank, _)| rank == self.rank)?;
+        let (_, calls) = self.ranks.job.trace.failed_first().filter(|&(rank, _)| rank == self.rank)?;
         calls.abort.map(|(code, _)| Outcome::Exited(code & 0xFF))
     }
 
     /// The thread and the function of the MPI call in which the rank has failed. Of several calls none is known to be that.
     pub(super) fn failed_call(&self) -> Option<(String, u32)> {
-        if self.ranks.trace.failed_in_call() != Some(self.rank) {
+        if self.ranks.job.trace.failed_in_call() != Some(self.rank) {
             return None;
         }
         // A derived trace has no log of the calls.
-        let recording = Recording::open(&self.ranks.trace.rank_folder(self.rank).ok()?).ok()?;
+        let recording = Recording::open(&self.ranks.job.trace.rank_folder(self.rank).ok()?).ok()?;
         let mut calls = recording.threads().filter_map(|thread| {
             let head = thread.mpi.as_ref()?.head;
             head.is_inside_call().then(|| (recording.name(thread.index), head.started.function))
@@ -122,7 +121,7 @@ impl Start<'_> {
         };
         last.mpi_function = Some(own.calls[call].name);
         chain.end = End::Message;
-        let manifest = &self.ranks.trace.manifests()[rank as usize];
+        let manifest = &self.ranks.job.trace.manifests()[rank as usize];
         if manifest.environment_recorded && manifest.quirks().lacks_mpi_buffers {
             bail!("an earlier release has recorded this trace without its datatypes; record it again");
         }

@@ -9,7 +9,6 @@ use clap::Args;
 use relive_analyses::core_dump::{self, CoreError};
 use relive_checkpoints::position;
 use relive_json::core_file::CoreFile;
-use relive_session::replay::Allow;
 use relive_store::chosen_process;
 use relive_store::failure::{describe_process, failed_process};
 use relive_trace::control::debugger::Moment;
@@ -44,6 +43,8 @@ pub(crate) struct CoreArgs {
     /// Replay even if this CPU lacks features of the CPU that made the recording
     #[arg(long)]
     allow_processor: bool,
+    #[command(flatten)]
+    permissions: crate::flags::Permissions,
     /// Print only errors
     #[arg(short, long)]
     quiet: bool,
@@ -52,7 +53,7 @@ pub(crate) struct CoreArgs {
 /// Writes the file and returns the exit status.
 pub(super) fn run(options: &CoreArgs) -> Result<u8> {
     let CoreArgs { rank, quiet, output: path, .. } = options;
-    let allow = Allow { processor: options.allow_processor, ..Allow::default() };
+    let allow = options.permissions.allow(options.allow_processor);
     let needs = Needs::SelfContained(JobReplayOptions { allow, quiet: *quiet, verbose: false });
     let folder = fs::canonicalize(open::select(open::find_to_replay(options.trace.as_deref())?, *rank, needs)?)?;
     let replayer = open::replayer(&folder, allow)?;

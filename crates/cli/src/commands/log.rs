@@ -10,7 +10,7 @@ use clap::{ArgGroup, Args};
 use relive_checkpoints::position;
 use relive_logpoints::{Line, LogError, Query, Row, Summary};
 use relive_mpi::JobTrace;
-use relive_session::replay::{Allow, Replayer};
+use relive_session::replay::Replayer;
 use relive_store::chosen_process;
 use relive_store::failure::failed_process;
 use relive_store::process_tree::{self, Origin};
@@ -35,8 +35,8 @@ pub(crate) struct LogArgs {
     /// List each execution of this line, with the values that the names have before it
     ///
     /// A name may select a part of a variable, as in `queue->items[i].size`, `*entry` or `grid(i,j)`.
-    #[arg(long = "line", alias = "at", group = "rows", value_name = "FILE:LINE,NAME...")]
-    at: Vec<Line>,
+    #[arg(long, group = "rows", value_name = "FILE:LINE,NAME...")]
+    line: Vec<Line>,
     /// List each call of this function with its arguments, and each return with its result
     #[arg(long, group = "rows", value_name = "FUNCTION")]
     calls: Vec<String>,
@@ -79,7 +79,7 @@ pub(crate) struct LogArgs {
     #[arg(long)]
     allow_processor: bool,
     #[command(flatten)]
-    other_data: crate::flags::OtherData,
+    permissions: crate::flags::Permissions,
     /// Show no progress
     #[arg(short, long)]
     quiet: bool,
@@ -102,7 +102,7 @@ fn default_process(recording: &Recording, folder: &Path) -> u32 {
 
 /// Prints the rows. The inner result is `None` if their reader has closed the pipe.
 fn print_rows(replayer: Replayer, number: u32, options: LogArgs) -> Result<Option<Result<Summary, LogError>>> {
-    let LogArgs { at, calls, writes, printed, from, to, thread, stack, json, quiet, .. } = options;
+    let LogArgs { line: at, calls, writes, printed, from, to, thread, stack, json, quiet, .. } = options;
     let [lines, last] = [options.lines, options.last].map(|count| count.map(NonZeroUsize::get));
     let query = Query { at, calls, writes, printed, lines, from, to, thread, last, stack };
     let is_watched = std::io::stdout().is_terminal();
@@ -128,7 +128,7 @@ fn print_rows(replayer: Replayer, number: u32, options: LogArgs) -> Result<Optio
 
 /// Prints the list and returns the exit status.
 pub(super) fn run(options: LogArgs) -> Result<u8> {
-    let allow = Allow { processor: options.allow_processor, other_data: options.other_data.is_allowed, rebuilt: false };
+    let allow = options.permissions.allow(options.allow_processor);
     let trace = open::find_to_replay(options.trace.as_deref())?;
     let mut rank = options.rank;
     if rank.is_none() && relive_trace::job::is_job(&trace) {

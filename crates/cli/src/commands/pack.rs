@@ -1,6 +1,6 @@
 //! `relive pack`: writes a trace and its programs into a single file.
 
-use crate::flags::OtherData;
+use crate::flags::Permissions;
 use crate::message;
 use crate::mpi::replay::JobReplayOptions;
 use crate::open::{self, Needs};
@@ -8,7 +8,6 @@ use crate::output::{bytes, counted};
 use crate::progress::{advance, bar};
 use anyhow::{Result, bail};
 use clap::Args;
-use relive_session::replay::Allow;
 use relive_store::file_store::copies;
 use relive_store::pack;
 use relive_trace::manifest::Manifest;
@@ -28,7 +27,7 @@ pub(crate) struct PackArgs {
     #[arg(long, value_name = "N")]
     rank: Option<u32>,
     #[command(flatten)]
-    other_data: OtherData,
+    permissions: Permissions,
     /// The file to create [default: NAME.relive in the current folder]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -46,7 +45,7 @@ pub(super) fn run(options: &PackArgs) -> Result<u8> {
     if std::fs::symlink_metadata(&to).is_ok() {
         bail!("write {}: it exists already; remove it or name another file with -o", to.display());
     }
-    let allow = Allow { other_data: options.other_data.is_allowed, ..Allow::default() };
+    let allow = options.permissions.allow(false);
     let needs = Needs::SelfContained(JobReplayOptions { allow, quiet: options.quiet, verbose: false });
     let folder = open::select(folder, options.rank, needs)?;
     copies::verify(&folder, &Manifest::read(&folder)?, &crate::embedded::cache_folder()?, false)?;

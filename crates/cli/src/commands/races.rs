@@ -1,8 +1,8 @@
 //! `relive races`: replays a recording under the data race detector and prints the report.
 
 use crate::detector::{self, RacesFormat, Settings};
-use crate::flags::OtherData;
-use crate::mpi::replay::{self, JobReplayOptions};
+use crate::flags::Permissions;
+use crate::mpi::replay::{JobReplay, JobReplayOptions};
 use crate::open::{self, Needs};
 use crate::recorder::args::{Level, RecordArgs};
 use crate::recorder::{job, record_to_folder};
@@ -10,9 +10,7 @@ use crate::{message, output};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use relive_hunt::Findings;
-use relive_mpi::JobTrace;
 use relive_race_reports::{Report, Verdict};
-use relive_session::replay::Allow;
 use relive_session::replay::divergence::has_parallel_threads;
 use relive_trace::job::is_job;
 use relive_trace::recording::Recording;
@@ -49,7 +47,7 @@ pub(crate) struct RacesArgs {
     #[arg(long)]
     allow_processor: bool,
     #[command(flatten)]
-    other_data: OtherData,
+    permissions: Permissions,
     /// Also report how many segments (runs of code between synchronisation operations) a detector would store and
     /// compare if it kept each one until nothing can race with it
     #[arg(long)]
@@ -83,7 +81,7 @@ pub(crate) struct RacesArgs {
 impl RacesArgs {
     fn settings(&self) -> Settings<'_> {
         Settings {
-            allow: Allow { rebuilt: false, processor: self.allow_processor, other_data: self.other_data.is_allowed },
+            allow: self.permissions.allow(self.allow_processor),
             suppressions: &self.suppressions,
             annotations: &self.annotations,
             segments: self.segments,
@@ -125,24 +123,25 @@ fn analyse_trace(folder: PathBuf, options: &RacesArgs) -> Result<Analysed> {
     let settings = options.settings();
     let how = JobReplayOptions { allow: settings.allow, quiet: options.quiet, verbose: false };
     if options.rank.is_none() && is_job(&folder) {
-        return analyse_ranks(&JobTrace::open(&folder)?, how, settings);
+        return analyse_ranks(&JobReplay::open(&folder, how)?, settings);
     }
     analyse(&open::select(folder, options.rank, Needs::SelfContained(how))?, &settings)
 }
 
 /// Returns the report of the first rank with a race, or else of the first whose verdict is open, or else of the last.
-fn analyse_ranks(job: &JobTrace, how: JobReplayOptions, settings: Settings<'_>) -> Result<Analysed> {
-    let ranks: Vec<u32> = (0..job.size()).collect();
-    replay::derive(job, &ranks, how)?;
+fn analyse_ranks(job: &JobReplay, settings: Settings<'_>) -> Result<Analysed> {
+    let (how, size) = (job.how, job.trace.size());
+    let ranks: Vec<u32> = (0..size).collect();
+    job.derive(&ranks)?;
     let started = Instant::now();
     let mut open = None;
     let mut last = None;
     for rank in ranks {
         if !how.quiet {
-            message::say(format_args!("looking for races in rank {rank} of {}", job.size()));
+            message::say(format_args!("looking for races in rank {rank} of {size}"));
         }
         let time = settings.time.map(|time| time.saturating_sub(started.elapsed()));
-        let (report, interrupted) = analyse(&replay::self_contained(job, rank, how)?, &Settings { time, ..settings })?;
+        let (report, interrupted) = analyse(&job.self_contained(rank)?, &Settings { time, ..settings })?;
         if report.verdict() == Verdict::Races || interrupted.is_some() {
             open = Some((rank, (report, interrupted)));
             break;

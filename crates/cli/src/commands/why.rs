@@ -9,7 +9,6 @@ use anyhow::Result;
 use clap::Args;
 use relive_checkpoints::position;
 use relive_processes::launch::supervise::Outcome;
-use relive_session::replay::Allow;
 use relive_trace::control::debugger::Moment;
 use std::path::PathBuf;
 
@@ -54,7 +53,7 @@ pub(crate) struct WhyArgs {
     #[arg(long)]
     allow_processor: bool,
     #[command(flatten)]
-    other_data: crate::flags::OtherData,
+    permissions: crate::flags::Permissions,
     /// Show no progress bar
     #[arg(short, long)]
     quiet: bool,
@@ -64,7 +63,7 @@ pub(crate) struct WhyArgs {
 pub(super) fn run(options: &WhyArgs) -> Result<u8> {
     let WhyArgs { rank, at, quiet, .. } = *options;
     let process = options.process.as_deref();
-    let allow = Allow { processor: options.allow_processor, other_data: options.other_data.is_allowed, rebuilt: false };
+    let allow = options.permissions.allow(options.allow_processor);
     let folder = open::find_to_replay(options.trace.as_deref())?;
     let folder = if relive_trace::job::is_job(&folder) { folder } else { open::select(folder, rank, Needs::Recorded)? };
     let mut cause = cause::find(

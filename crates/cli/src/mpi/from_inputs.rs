@@ -31,8 +31,6 @@ pub(crate) struct FromInputs<'a> {
     pub(crate) product: Product<'a>,
     pub(crate) how: JobReplayOptions,
     pub(crate) output: Output,
-    /// After a divergence another replay prints the job's output, so this one shows it only once it has succeeded.
-    pub(crate) has_fallback: bool,
 }
 
 /// The process of one rank.
@@ -65,7 +63,7 @@ impl FromInputs<'_> {
         for child in ranks.iter_mut().filter_map(|rank| rank.child.as_mut()) {
             let _ = child.wait();
         }
-        let shown = status.and_then(|status| self.show_rest(&mut ranks, &board, status));
+        let shown = status.and_then(|status| show_rest(&mut ranks, &board, status));
         board.remove();
         match shown? {
             0 => Ok(()),
@@ -89,7 +87,7 @@ impl FromInputs<'_> {
             for (index, rank) in
                 ranks.iter_mut().enumerate().filter(|(_, it)| it.child.is_none()).take(at_once - running)
             {
-                rank.is_buffered = index > 0 || self.has_fallback || self.output == Output::Hidden;
+                rank.is_buffered = index > 0 || self.output == Output::Hidden;
                 let mut command = self.command(rank, board)?;
                 rank.child = Some(blocked.with_original_state(|| command.spawn()).context("start a replay")?);
             }
@@ -106,7 +104,7 @@ impl FromInputs<'_> {
             if wanted.iter().all(|rank| rank.status.is_some()) && !is_reporting {
                 return Ok(wanted.iter().filter_map(|rank| rank.status).max().unwrap_or(0));
             }
-            while !self.has_fallback && ranks[shown].status == Some(0) && shown + 1 < self.wanted.len() {
+            while ranks[shown].status == Some(0) && shown + 1 < self.wanted.len() {
                 ranks[shown].show(board)?;
                 shown += 1;
             }
@@ -138,23 +136,16 @@ impl FromInputs<'_> {
         }
         Ok(command)
     }
+}
 
-    /// Shows the output that is left. That of the ranks that have failed comes last, and only if it explains `status`.
-    fn show_rest(&self, ranks: &mut [Rank], board: &Board, status: u8) -> Result<u8> {
-        let has_failed = |rank: &Rank| rank.status.is_some_and(|status| status != 0);
-        ranks.sort_by_key(has_failed);
-        for rank in ranks.iter_mut().filter(|rank| rank.child.is_some() && (status != 0 || !has_failed(rank))) {
-            if self.has_fallback && status == OWN_FAILURE {
-                let [output, errors] = rank.buffers(board);
-                fs::write(output, [])?;
-                if self.output == Output::Hidden {
-                    fs::write(errors, [])?;
-                }
-            }
-            rank.show(board)?;
-        }
-        Ok(status)
+/// Shows the output that is left. That of the ranks that have failed comes last, and only if it explains `status`.
+fn show_rest(ranks: &mut [Rank], board: &Board, status: u8) -> Result<u8> {
+    let has_failed = |rank: &Rank| rank.status.is_some_and(|status| status != 0);
+    ranks.sort_by_key(has_failed);
+    for rank in ranks.iter_mut().filter(|rank| rank.child.is_some() && (status != 0 || !has_failed(rank))) {
+        rank.show(board)?;
     }
+    Ok(status)
 }
 
 /// Whether the rank that has failed first has ended, and so has written its report.

@@ -33,13 +33,13 @@ pub(crate) struct RecordArgs {
     /// Record only the order of synchronisation, not the inputs: a replay uses real files and sockets
     ///
     /// The trace is smaller and contains no data that the program read. It can't be packed or checked for races.
-    #[arg(long, conflicts_with_all = ["environment", "messages", "level", "learn", "learnt", "then", "chaos", "cpu"])]
+    #[arg(long, conflicts_with_all = ["require_inputs", "messages", "level", "learn", "learnt", "then", "chaos", "cpu"])]
     pub(crate) order_only: bool,
     /// Fail if the program's inputs can't be recorded, instead of falling back to --order-only
     ///
     /// Inputs can't be recorded on Linux before 5.11, or for a Go program with --level sync.
-    #[arg(long = "require-inputs", alias = "environment")]
-    pub(crate) environment: bool,
+    #[arg(long)]
+    pub(crate) require_inputs: bool,
     /// For an MPI job, store every message that a rank receives
     ///
     /// Without this option a rank stores 64 MiB of large messages, and a replay gets the others from their senders.
@@ -48,6 +48,9 @@ pub(crate) struct RecordArgs {
     /// What the trace of an MPI rank holds besides its inputs.
     #[arg(skip)]
     pub(crate) rank_trace: RankTrace,
+    /// relive has set `order_only` for a rank whose inputs it cannot record.
+    #[arg(skip)]
+    pub(crate) leaves_out_inputs: bool,
     /// The job's name; the relive process that starts the MPI launcher passes it to the ranks
     #[arg(long, hide = true)]
     pub(crate) job: Option<String>,
@@ -162,9 +165,10 @@ impl RecordArgs {
             output: None,
             keep_failed: false,
             order_only: false,
-            environment: true,
+            require_inputs: true,
             messages: false,
             rank_trace: RankTrace::default(),
+            leaves_out_inputs: false,
             job: None,
             level: Level::Auto,
             cpu: None,

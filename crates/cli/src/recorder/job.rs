@@ -69,7 +69,7 @@ pub(crate) fn record_for_races(options: &RecordArgs) -> Result<Option<PathBuf>> 
     // A race that changes a message would make the replay of a parallel recording diverge.
     let level = if options.level == Level::Auto { Level::Serial } else { options.level };
     let folder = Store::from_environment()?.create(launcher.program())?;
-    let options = RecordArgs { level, environment: false, ..options.clone() };
+    let options = RecordArgs { level, require_inputs: false, ..options.clone() };
     let status = record_with_launcher(launcher, &options, |_| Ok(TraceFolder::created(folder.clone())))?;
     if !job::is_job(&folder) {
         bail!("look for races: the MPI launcher has ended with status {status} before any rank was recorded");
@@ -84,11 +84,7 @@ fn check(options: &RecordArgs) -> Result<()> {
             "--learn",
             "record with --learnt FILE, run `relive races --rank N --learnt FILE`, and record again",
         ),
-        (
-            options.chaos.is_on && asks_for_inputs(options),
-            "--chaos with a self-contained trace",
-            "leave out --messages and --level",
-        ),
+        (options.chaos.is_on && asks_for_inputs(options), "--chaos with --messages or --level", "leave those out"),
         (options.then.is_some(), "--then", "run `relive races --rank N` afterwards"),
         (options.duration.is_some(), "--duration", "its ranks would stop at inconsistent points"),
         (options.max_size.is_some(), "--max-size", "its ranks would stop at inconsistent points"),
@@ -102,7 +98,7 @@ fn check(options: &RecordArgs) -> Result<()> {
 /// Whether the options need a self-contained trace. The default trace is one too, but gives way to an order trace.
 pub(crate) fn asks_for_inputs(options: &RecordArgs) -> bool {
     options.messages
-        || options.environment
+        || options.require_inputs
         || matches!(options.level, Level::Atomics | Level::Serial)
         || options.learnt.is_some()
         || options.cpu.is_some()
@@ -134,22 +130,22 @@ fn obstacle_to_inputs(program: &Program) -> Option<String> {
 
 /// The options with which one rank is recorded.
 fn options_of_rank(options: &RecordArgs, program: &Program, member: &Member) -> Result<RecordArgs> {
-    let order_trace = RecordArgs { order_only: true, environment: false, ..options.clone() };
-    let mut chosen = RecordArgs { order_only: false, environment: true, ..options.clone() };
-    if !options.messages && !options.environment {
+    let order_trace = RecordArgs { order_only: true, require_inputs: false, ..options.clone() };
+    let mut chosen = RecordArgs { order_only: false, require_inputs: true, ..options.clone() };
+    if !options.messages && !options.require_inputs {
         chosen.rank_trace.budget = Some(budget()?);
     }
     if asks_for_inputs(options) {
         return Ok(chosen);
     }
-    if options.order_only || options.chaos.is_on {
+    if options.order_only {
         return Ok(order_trace);
     }
     if let Some(why) = obstacle_to_inputs(program) {
         if member.rank == 0 {
-            message::say(format_args!("only the order is recorded, so a replay reads and writes files again: {why}"));
+            message::say(format_args!("only the order is recorded, so a replay needs --run-again: {why}"));
         }
-        return Ok(order_trace);
+        return Ok(RecordArgs { leaves_out_inputs: true, ..order_trace });
     }
     chosen.rank_trace.holds_order = true;
     let libraries = || Vec::from_iter(binary_id::library_paths(&program.loader, &program.executable));
@@ -221,7 +217,7 @@ fn rank_command(options: &RecordArgs, folder: &Path, chaos: Option<&Chaos>) -> R
         add("--learnt", Some(std::path::absolute(learnt)?.as_os_str()));
     }
     let flags = [
-        (options.messages || options.environment, "--messages"),
+        (options.messages || options.require_inputs, "--messages"),
         (options.order_only, "--order-only"),
         (options.level == Level::Atomics, "--level=atomics"),
         (options.level == Level::Serial, "--level=serial"),
@@ -273,7 +269,6 @@ pub(crate) fn record_with_launcher(
     write(&job)?;
     match JobTrace::open(&folder) {
         Ok(trace) => {
-            trace.note_outputs();
             if !options.quiet {
                 let ranks = output::counted(trace.size().into(), "rank");
                 let failure = describe::first_failure(&trace).map_or_default(|text| format!("; {text}"));

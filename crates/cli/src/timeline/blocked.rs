@@ -4,12 +4,11 @@
 
 use super::TimelineArgs;
 use super::trace::Trace;
-use crate::flags::OtherData;
+use crate::flags::Permissions;
 use crate::{embedded, message, output};
 use anyhow::Result;
 use relive_analyses::logical;
 use relive_analyses::timeline::logged_replay;
-use relive_mpi::JobTrace;
 use relive_session::replay::{Allow, Replayer};
 use relive_store::event_log::EventLogs;
 use relive_timeline::Timeline;
@@ -112,7 +111,7 @@ pub(super) fn add_logical_threads(timeline: &mut Timeline, folder: &Path, allow:
 /// Reports on a replay of a whole job that has written `logs`.
 pub(crate) fn report_job(folder: &Path, allow: Allow, logs: &EventLogs) {
     let build = || {
-        let run = Trace::of_job(JobTrace::open(folder)?, allow)?.run(logs, None, None)?;
+        let run = Trace::open(folder, allow)?.run(logs, None, None)?;
         Ok(Timeline::build(run)?)
     };
     print(build());
@@ -129,8 +128,9 @@ pub(crate) fn report(folder: &Path, allow: Allow) -> Result<Report> {
 }
 
 fn timeline(folder: &Path, allow: Allow) -> Result<Timeline> {
-    let other_data = OtherData { is_allowed: allow.other_data };
-    let options = TimelineArgs { quiet: true, allow_processor: allow.processor, other_data, ..TimelineArgs::default() };
+    let permissions = Permissions { other_data: allow.other_data, run_again: allow.run_again };
+    let options =
+        TimelineArgs { quiet: true, allow_processor: allow.processor, permissions, ..TimelineArgs::default() };
     options.build(folder, false)
 }
 

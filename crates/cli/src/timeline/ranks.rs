@@ -1,11 +1,10 @@
 //! Gets the MPI calls of a job's ranks and their buffers, for the commands that cross from one rank to another.
 
 use super::trace::{Collected, Trace};
+use crate::embedded;
 use crate::exit::{self, ExitWith};
-use crate::mpi::replay::{JobReplayOptions, derive, is_derived, self_contained};
-use crate::{embedded, message};
+use crate::mpi::replay::JobReplay;
 use anyhow::{Result, bail};
-use relive_mpi::JobTrace;
 use relive_session::replay::Replayer;
 use relive_store::event_log::EventLogs;
 use relive_timeline::messages::{Buffers, Messages};
@@ -14,26 +13,21 @@ use relive_trace::recording::Recording;
 use std::path::{Path, PathBuf};
 
 pub(crate) struct Ranks {
-    pub(crate) trace: JobTrace,
-    how: JobReplayOptions,
+    pub(crate) job: JobReplay,
 }
 
 impl Ranks {
-    pub(crate) fn new(trace: JobTrace, how: JobReplayOptions) -> Self {
-        Self { trace, how }
-    }
-
     /// The folder of the self-contained trace of `rank`, which is derived if there is none.
     pub(crate) fn folder(&self, rank: u32) -> Result<PathBuf> {
-        self_contained(&self.trace, rank, self.how)
+        self.job.self_contained(rank)
     }
 
     pub(crate) fn open(&self, rank: u32) -> Result<Replayer> {
-        Ok(Replayer::open(&self.folder(rank)?, &embedded::runtime()?, self.how.allow)?)
+        Ok(Replayer::open(&self.folder(rank)?, &embedded::runtime()?, self.job.how.allow)?)
     }
 
     fn recorded(&self, rank: u32) -> Result<Recording> {
-        Ok(Recording::open(&self.trace.rank_folder(rank)?)?)
+        Ok(Recording::open(&self.job.trace.rank_folder(rank)?)?)
     }
 
     /// The threads of `rank` that call MPI. A derived trace has the same indices.
@@ -52,16 +46,14 @@ impl Ranks {
 
     /// The event logs of the trace in `folder`, which is the job or a self-contained rank.
     fn logs(&self, folder: &Path) -> Result<Run> {
-        let allow = self.how.allow;
+        let allow = self.job.how.allow;
         let mut trace = Trace::open(folder, allow)?;
         if let Some(logs) = EventLogs::kept(folder, trace.digest(allow))
             && let Ok(run) = trace.run(&logs, None, None)
         {
             return Ok(run);
         }
-        if !self.how.quiet && !trace.has_inputs() {
-            message::say("replaying the job once to match its messages: it reads and writes its files again");
-        }
+        trace.announce(allow)?;
         let mut logs = EventLogs::create(folder)?;
         match trace.collect(&mut logs, allow, true)? {
             Collected::Whole => {}
@@ -96,19 +88,19 @@ impl Ranks {
 
     /// The calls of some `ranks`, which become self-contained.
     pub(crate) fn messages_of(&self, ranks: &[u32]) -> Result<Messages> {
-        derive(&self.trace, ranks, self.how)?;
+        self.job.derive(ranks)?;
         let replays = ranks.iter().map(|&rank| self.log(rank)).collect::<Result<_>>()?;
-        Ok(Messages::build(Run { replays, ranks: self.trace.size(), ..Run::default() })?)
+        Ok(Messages::build(Run { replays, ranks: self.job.trace.size(), ..Run::default() })?)
     }
 
     /// The calls of all ranks. None is derived.
     pub(crate) fn messages(&self) -> Result<Messages> {
-        Ok(Messages::build(self.logs(self.trace.folder())?)?)
+        Ok(Messages::build(self.logs(self.job.trace.folder())?)?)
     }
 
     /// The calls of all ranks, with the steps that their self-contained traces have. The `started` ranks get such traces.
     pub(crate) fn messages_for_debugging(&self, started: &[u32]) -> Result<Messages> {
-        let all: Vec<u32> = (0..self.trace.size()).collect();
+        let all: Vec<u32> = (0..self.job.trace.size()).collect();
         // An order trace leaves open how the calls of several threads interleave, so one replay settles that for all.
         let mut needed = started.to_vec();
         for &rank in &all {
@@ -116,11 +108,11 @@ impl Ranks {
                 needed.push(rank);
             }
         }
-        derive(&self.trace, &needed, self.how)?;
-        if all.iter().all(|&rank| is_derived(&self.trace, rank, self.how.allow)) {
+        self.job.derive(&needed)?;
+        if all.iter().all(|&rank| self.job.is_derived(rank)) {
             return self.messages_of(&all);
         }
-        let mut run = self.logs(self.trace.folder())?;
+        let mut run = self.logs(self.job.trace.folder())?;
         for rank in needed {
             run.replays[rank as usize] = self.log(rank)?;
         }

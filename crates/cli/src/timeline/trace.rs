@@ -1,15 +1,14 @@
 //! The three kinds of trace that have a timeline: a program, an MPI job, and the library level.
 
 use crate::exit::{ExitWith, OWN_FAILURE};
-use crate::mpi::replay::{JobReplayOptions, Product, derive, needs_library, replay_for, self_contained, try_inputs};
+use crate::mpi::replay::{JobReplay, JobReplayOptions, Kind as ReplayKind, Product};
 use crate::progress::ReplayBar;
-use crate::{detector, embedded, mpi, output};
+use crate::{detector, embedded, message, mpi, output};
 use anyhow::{Result, bail};
 use relive_analyses::timeline::{collect_events, logged_replay};
 use relive_dump::describe;
 use relive_library_session::{LibraryTrace, Replay, Verdict};
-use relive_mpi::JobTrace;
-use relive_session::replay::{Allow, Ending, Replayer};
+use relive_session::replay::{Allow, Ending, ReplayError, Replayer};
 use relive_store::event_log::EventLogs;
 use relive_tape::header::{self, Kind};
 use relive_timeline::source::{self, Run};
@@ -22,7 +21,7 @@ use std::path::Path;
 
 pub(super) enum Trace {
     Program(Box<Replayer>),
-    Job(Box<JobTrace>, Vec<Replayer>),
+    Job(Box<JobReplay>, Vec<Replayer>),
     Library(LibraryTrace),
 }
 
@@ -46,21 +45,16 @@ impl Trace {
         if !job::is_job(folder) {
             return Ok(Self::Program(Box::new(crate::open::replayer(folder, allow)?)));
         }
-        Self::of_job(JobTrace::open(folder)?, allow)
-    }
-
-    pub(super) fn of_job(job: JobTrace, allow: Allow) -> Result<Self> {
-        let how = JobReplayOptions { allow, quiet: false, verbose: false };
-        try_inputs(&job, how)?;
-        let is_derived = uses_derived_ranks(&job, allow);
+        let job = JobReplay::open(folder, JobReplayOptions { allow, quiet: false, verbose: false })?;
+        let (size, is_derived) = (job.trace.size(), uses_derived_ranks(&job));
         if is_derived {
-            derive(&job, &(0..job.size()).collect::<Vec<_>>(), how)?;
+            job.derive(&(0..size).collect::<Vec<_>>())?;
         }
         let open = |rank| {
-            let folder = if is_derived { self_contained(&job, rank, how)? } else { job.rank_folder(rank)? };
+            let folder = if is_derived { job.self_contained(rank)? } else { job.trace.rank_folder(rank)? };
             Ok(Replayer::open(&folder, &embedded::runtime()?, allow)?)
         };
-        let ranks = (0..job.size()).map(open).collect::<Result<_>>()?;
+        let ranks = (0..size).map(open).collect::<Result<_>>()?;
         Ok(Self::Job(Box::new(job), ranks))
     }
 
@@ -86,8 +80,24 @@ impl Trace {
         }
     }
 
+    /// Refuses a replay that would run the program for real, unless the user has allowed that. Then it says so.
+    pub(super) fn announce(&self, allow: Allow) -> Result<()> {
+        let folder = match self {
+            // A job names its files when it starts.
+            Self::Job(job, _) => return job.check_consent(),
+            Self::Program(_) if self.has_inputs() => return Ok(()),
+            Self::Program(replayer) => replayer.folder(),
+            Self::Library(trace) => trace.folder(),
+        };
+        if !allow.run_again {
+            bail!(ReplayError::WouldRunAgain(folder.to_owned()));
+        }
+        message::say(message::RUNS_AGAIN);
+        Ok(())
+    }
+
     /// Whether a replay takes its inputs from the trace, and so has no effect outside.
-    pub(super) fn has_inputs(&self) -> bool {
+    fn has_inputs(&self) -> bool {
         self.replayers().first().is_some_and(|it| it.recording().manifest.environment_recorded)
     }
 
@@ -105,7 +115,7 @@ impl Trace {
     pub(super) fn collect(&mut self, logs: &mut EventLogs, allow: Allow, quiet: bool) -> Result<Collected> {
         match self {
             Self::Program(replayer) => collect_one(replayer, logs, quiet),
-            Self::Job(job, ranks) if job.is_self_contained() || uses_derived_ranks(job, allow) => {
+            Self::Job(job, ranks) if job.trace.is_self_contained() || uses_derived_ranks(job) => {
                 let mut collected = Collected::Whole;
                 for rank in ranks {
                     match collect_one(rank, logs, quiet)? {
@@ -116,15 +126,17 @@ impl Trace {
                 }
                 Ok(collected)
             }
-            Self::Job(job, _) => collect_job(job, logs, allow),
+            Self::Job(job, _) => collect_job(job, logs),
             Self::Library(trace) => {
+                assert!(allow.run_again, "the replay has been announced");
                 let runtime = embedded::library_level_runtime()?;
                 let replay = Replay {
                     trace,
                     parts: trace.select(None)?,
                     runtime: &runtime,
-                    stall_timeout: None,
+                    idle_timeout: None,
                     allows_other_data: allow.other_data,
+                    checks_output: !allow.other_data,
                 };
                 Ok(match replay.collect_events(logs)? {
                     Verdict::AsRecorded => Collected::Whole,
@@ -183,9 +195,9 @@ impl Trace {
     }
 }
 
-/// Whether the job has replayed only on the real library, although its trace has the inputs.
-fn uses_derived_ranks(job: &JobTrace, allow: Allow) -> bool {
-    job.are_inputs_refuted() && needs_library(job, allow)
+/// Whether the job runs on the real library, although its trace has the inputs. That logs no events.
+fn uses_derived_ranks(job: &JobReplay) -> bool {
+    job.kind == ReplayKind::OnLibrary && job.trace.has_inputs()
 }
 
 fn collect_one(replayer: &mut Replayer, logs: &mut EventLogs, quiet: bool) -> Result<Collected> {
@@ -201,12 +213,11 @@ fn collect_one(replayer: &mut Replayer, logs: &mut EventLogs, quiet: bool) -> Re
     })
 }
 
-fn collect_job(job: &JobTrace, logs: &mut EventLogs, allow: Allow) -> Result<Collected> {
-    if mpi::job_may_have_hung(job) {
+fn collect_job(job: &JobReplay, logs: &mut EventLogs) -> Result<Collected> {
+    if mpi::job_may_have_hung(&job.trace) {
         logs.ends_early = Some("the job was ended from outside".to_owned());
     }
-    let how = JobReplayOptions { allow, quiet: true, verbose: false };
-    let Err(error) = replay_for(job, Product::EventLogs(logs), how) else {
+    let Err(error) = job.replay_for(Product::EventLogs(logs)) else {
         return Ok(Collected::Whole);
     };
     match error.downcast_ref::<ExitWith>() {

@@ -40,7 +40,8 @@ fn a_replay_continues_after_a_positioned_file_write_of_other_bytes() {
     let trace = scratch.path().join("trace");
     assert_eq!(record(scratch.path(), &trace, ["file", "at"], 3), "done\n");
     for number in 1..=3 {
-        let replayed = run(Command::new(RELIVE).args(["replay", "--verbose"]).arg(&trace), LIMIT).expect_code(3);
+        let replayed = run(Command::new(RELIVE).args(["replay", "--verbose", "--allow-other-data"]).arg(&trace), LIMIT)
+            .expect_code(3);
         assert_eq!(replayed.text(), "done\n");
         let said: Vec<&str> = replayed.stderr.lines().collect();
         // The first replay is retried in strict timestamp order, which might reproduce the recorded bytes.
@@ -53,6 +54,9 @@ fn a_replay_continues_after_a_positioned_file_write_of_other_bytes() {
         assert!(said[0].ends_with("overtaken.c:67 (main), and once more; the replay went on"), "{said:?}");
         assert_eq!(said.len(), 2, "{said:?}");
     }
+    let replayed = run(Command::new(RELIVE).arg("replay").arg(&trace), LIMIT).expect_code(TOOL_FAILED);
+    assert_eq!(replayed.text(), "done\n");
+    assert!(replayed.stderr.contains("the replay went on, and --allow-other-data accepts that"), "{}", replayed.stderr);
 }
 
 /// A replay may repeat a wait that timed out, but not a wait that returned an event: the event must not be seen twice.

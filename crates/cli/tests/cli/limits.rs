@@ -249,7 +249,7 @@ fn an_unrecordable_syscall_ends_the_recording_and_its_replays() {
         );
         assert_eq!(recorded.stderr, expected);
         let replayed = sandbox.relive(["replay"]);
-        assert_eq!((replayed.status, replayed.stdout.as_str()), (Some(3), "before\n"));
+        assert_eq!((replayed.status, replayed.stdout.as_str()), (Some(125), "before\n"));
         assert_eq!(
             replayed.stderr,
             "relive: the recording ends here: the program did something that can't be recorded"

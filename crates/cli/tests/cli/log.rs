@@ -49,7 +49,7 @@ fn expect_own_output(compiler: &str, levels: &[&str], source: &str) {
     for (number, line) in (1..).zip(text.lines()) {
         match line.split_once(" log: ") {
             Some((_, flags)) if flags.starts_with("--") => write!(options, " {flags}").unwrap(),
-            Some((_, names)) => write!(options, " --at '{source}:{number},{names}'").unwrap(),
+            Some((_, names)) => write!(options, " --line '{source}:{number},{names}'").unwrap(),
             None => {}
         }
     }
@@ -105,7 +105,7 @@ fn why_finds_the_variable_of_each_row() {
     ];
     site.write("rows.c", &lines.join("\n"));
     site.run("gcc -g -O2 rows.c && relive record -q -o T ./a.out").expect_code(0);
-    for row in objects(&site, "T --at rows.c:4,part --at rows.c:5,part") {
+    for row in objects(&site, "T --line rows.c:4,part --line rows.c:5,part") {
         let answer = site.json(&format!("relive why --json T --at {} --value part", position(&row)));
         let held = answer["chains"][0]["links"][0]["value"].as_str().unwrap().parse::<f64>().ok();
         assert_eq!(held, row["values"]["part"].as_f64(), "{row}");
@@ -159,7 +159,7 @@ fn an_array_of_fortran_has_its_bounds_at_the_call_and_a_loop_no_further_round() 
     site.write("p.f90", &format!("{show}\ncall show(2, [4, 5, 6])\nend\n"));
     site.run("gfortran -g p.f90 && relive record -q -o T ./a.out").expect_code(0);
     assert_eq!(
-        events(&site, "T --calls show --at p.f90:5,i"),
+        events(&site, "T --calls show --line p.f90:5,i"),
         ["call show(n = 2, k = [4, 5])", "i = 1", "i = 2", "return from show"]
     );
 }
@@ -191,7 +191,7 @@ fn a_class_may_be_described_in_another_unit() {
     site.write("box.cpp", &format!("{class} n::Box::~Box() {{}}"));
     site.write("p.cpp", &format!("{class} thread_local int own; int main() {{ n::Box box; own = 3;\nreturn 0; }}"));
     site.run("g++ -g p.cpp box.cpp && relive record -q -o T ./a.out").expect_code(0);
-    let row = objects(&site, "T --at p.cpp:2,box.size,own").remove(0);
+    let row = objects(&site, "T --line p.cpp:2,box.size,own").remove(0);
     assert_eq!(row["values"], serde_json::json!({ "box.size": 7, "own": 3 }));
     for (name, store) in [("box.size", "stored 7"), ("own", "stored 3")] {
         let chain = site.run(&format!("relive why T --at {} --value {name}", position(&row))).text();
@@ -205,19 +205,19 @@ fn a_stripped_go_program_has_lines_and_calls_without_values() {
     let (site, output) = recorded(&format!("{GO_BUILD} -ldflags='-s -w'"), "values.go", "./guest 17");
     let line = format!("values.go:{}", line_of("log/values.go", "total += seed"));
     assert_eq!(
-        rows(&site, &format!("T --thread 1 --calls mix --at {line}")),
+        rows(&site, &format!("T --thread 1 --calls mix --line {line}")),
         vec![format!("goroutine 1 main.main() {line}"); 3]
     );
-    let first = objects(&site, &format!("T --at {line}")).remove(0);
-    assert_eq!(objects(&site, &format!("T --at {line} --thread {}", first["thread"])).first(), Some(&first));
+    let first = objects(&site, &format!("T --line {line}")).remove(0);
+    assert_eq!(objects(&site, &format!("T --line {line} --thread {}", first["thread"])).first(), Some(&first));
     assert_eq!(rows(&site, "T --calls main.mix").len(), output.matches("main.mix").count());
-    expect_message(&site.run(&format!("relive log T --at {line},seed")).expect_code(125), &["go test -c"]);
+    expect_message(&site.run(&format!("relive log T --line {line},seed")).expect_code(125), &["go test -c"]);
 }
 
 #[test(full)]
 fn a_signal_at_a_line_does_not_repeat_its_row() {
     let (site, count) = recorded("gcc -g -pthread", "cases.c", "--level syscall ./guest signals");
-    assert_eq!(rows(&site, &format!("T --at {}", at("counted"))).len().to_string(), count.trim());
+    assert_eq!(rows(&site, &format!("T --line {}", at("counted"))).len().to_string(), count.trim());
 }
 
 #[test(full)]
@@ -232,7 +232,7 @@ fn the_writes_to_a_heap_block_are_those_of_its_life() {
 fn positions_bound_the_list_and_lead_to_the_same_values_in_gdb() {
     needs::GDB.require();
     let site = case("locals");
-    let line = format!("T --at {},own,later", at("has own"));
+    let line = format!("T --line {},own,later", at("has own"));
     let all = objects(&site, &line);
     let second = position(&all[1]);
     assert_eq!(events(&site, &format!("{line} --from {second} --to {second}")), ["own = 8, later = <not set yet>"]);
@@ -252,7 +252,7 @@ fn a_buffered_line_leads_to_its_print() {
     assert_eq!(rows(&site, "T --printed warning --printed 'line 321 '"), [printed, warned]);
     let print = objects(&site, "T --printed 'line 321 '").remove(0);
     assert_eq!(
-        events(&site, &format!("T --at {},number --last 1 --to {}", at("printed"), position(&print))),
+        events(&site, &format!("T --line {},number --last 1 --to {}", at("printed"), position(&print))),
         ["number = 321"]
     );
     let many = site.run("relive log T --printed line").expect_code(0);
@@ -266,7 +266,7 @@ fn a_library_is_searched_each_time_it_is_loaded() {
     let (site, _) = recorded(&format!("{plugin}; gcc -g -pthread"), "cases.c", "./guest plugin");
     let round =
         |n| [format!("call doubled(n = {n})"), format!("n = {n}"), format!("return from doubled: result = {}", 2 * n)];
-    assert_eq!(events(&site, "T --calls doubled --at plugin.c:1,n"), [round(1), round(2)].concat());
+    assert_eq!(events(&site, "T --calls doubled --line plugin.c:1,n"), [round(1), round(2)].concat());
 }
 
 #[test(full)]
@@ -286,7 +286,7 @@ fn an_intercepted_function_is_listed_at_its_caller() {
 fn a_child_is_logged_from_a_pack_without_its_program() {
     let site = case("child");
     site.run("relive pack -q T -o packed && rm -r T guest").expect_code(0);
-    let line = format!("packed --at {},number", at("visited"));
+    let line = format!("packed --line {},number", at("visited"));
     assert_eq!(events(&site, &format!("{line} --process 1")), ["number = 7"]);
     expect_message(&site.run(&format!("relive log {line}")).expect_code(0), &["only process 0"]);
 }
@@ -310,7 +310,7 @@ fn a_rank_is_logged_without_the_others() {
     site.write("sum.c", &format!("#include <mpi.h>\nint own, sum; int main(void) {{ {sums} }}"));
     site.run("mpicc.mpich -g sum.c && relive record -q -o T mpirun.mpich -n 2 ./a.out").expect_code(0);
     let expected = ["thread 0 main() sum.c:3: write sum = 41 (was 0)", "thread 0 main() sum.c:4: own = 21"];
-    assert_eq!(rows(&site, "T --rank 1 --writes sum --at sum.c:4,own"), expected);
+    assert_eq!(rows(&site, "T --rank 1 --writes sum --line sum.c:4,own"), expected);
 }
 
 #[test(full)]
@@ -329,17 +329,17 @@ fn python_has_the_lines_before_a_print() {
 #[test(full)]
 fn only_what_exists_can_have_an_empty_list() {
     let site = case("5000");
-    let empty = site.run(&format!("relive log T --at {} --calls heap --writes alarms --printed x", at("printed")));
+    let empty = site.run(&format!("relive log T --line {} --calls heap --writes alarms --printed x", at("printed")));
     expect_message(&empty, &["the list is empty"]);
     assert_eq!(empty.expect_code(0).text(), "");
     for (options, message) in [
         ("--calls vsiit".to_owned(), "did you mean \"visit\"?"),
         ("--calls memcmp".to_owned(), "at run time"),
-        ("--at case.c:3".to_owned(), "did you mean \"cases.c\"?"),
-        ("--at cases.c:3".to_owned(), "has no code; did you mean line"),
-        (format!("--at {},numbr", at("visited")), "did you mean \"number\"?"),
-        (format!("--at {},argc", at("visited")), "no variable \"argc\" is in scope"),
-        (format!("--at {},current.size", at("visited")), "no part `.size`"),
+        ("--line case.c:3".to_owned(), "did you mean \"cases.c\"?"),
+        ("--line cases.c:3".to_owned(), "has no code; did you mean line"),
+        (format!("--line {},numbr", at("visited")), "did you mean \"number\"?"),
+        (format!("--line {},argc", at("visited")), "no variable \"argc\" is in scope"),
+        (format!("--line {},current.size", at("visited")), "no part `.size`"),
         ("--writes alarm_".to_owned(), "did you mean \"alarms\"?"),
         ("--writes current.value".to_owned(), "0x10 is not mapped"),
         ("--calls visit --thread 0.1".to_owned(), "no thread"),

@@ -30,6 +30,7 @@ mod long_runs;
 mod manual;
 mod mpi;
 mod mpi_real_programs;
+mod no_effects;
 mod one_process;
 mod ordered_accesses;
 mod other_user;
@@ -73,6 +74,6 @@ const RELIVE: &str = env!("CARGO_BIN_EXE_relive");
 fn main() -> std::process::ExitCode {
     run_tests!(|| {
         let tables = released::tests().into_iter().chain(keep_failed::builds::tests());
-        tables.chain(languages::tests()).chain(search::tests()).collect()
+        tables.chain(languages::tests()).chain(search::tests()).chain(no_effects::tests()).collect()
     })
 }

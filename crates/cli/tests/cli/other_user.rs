@@ -167,8 +167,9 @@ fn order_only_records_another_users_forks_but_not_their_execs() {
     let text = recorded.text();
     let seen: Vec<_> = text.lines().filter(seen).filter_map(|line| line.split(':').next()).collect();
     assert_eq!(seen, ["before", "after", "fork", "fork of a fork"], "{text}");
-    let replayed = fixture.relive(&["replay", &fixture.path("trace")]).expect_code(7);
-    assert_eq!(replayed.stderr, "", "{}", replayed.line);
+    // The guest prints random numbers.
+    let replayed = fixture.relive(&["replay", "--allow-other-data", &fixture.path("trace")]).expect_code(7);
+    assert_eq!(replayed.stderr.trim_end(), relive_testing::RUNS_AGAIN, "{}", replayed.line);
     assert_eq!(replayed.text().lines().count(), recorded.text().lines().count(), "{}", replayed.text());
 }
 

@@ -31,7 +31,7 @@ fn recorded(options: &[&str]) -> Sandbox {
 }
 
 #[test(full)]
-fn a_quiet_replay_shows_nothing() {
+fn a_quiet_replay_shows_nothing_of_the_program() {
     for options in [&["--order-only"][..], &[]] {
         let sandbox = recorded(options);
         let loud = sandbox.relive(["replay"]);

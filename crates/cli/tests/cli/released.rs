@@ -3,15 +3,22 @@
 //! `cargo xtask released` builds the releases of `xtask/releases.txt`, and runs these tests. Only the stored
 //! traces need no such build.
 
+use relive_processes::binary_id;
 use relive_testing::mpi::Mpi;
 use relive_testing::runner::{Test, Tier, skip};
-use relive_testing::site::{LIMIT, Site};
+use relive_testing::site::{LIMIT, Site, expect_message};
 use relive_testing::timed::Ended;
 use relive_testing::{REPOSITORY, needs};
+use relive_trace::derived::DerivedOrder;
+use relive_trace::recording::Recording;
 
 const RELEASES: &str = include_str!("../../../../xtask/releases.txt");
 /// The first format for which `guests/released/store_job.sh` was run.
 const FIRST_STORED_JOB: u32 = 19;
+/// The first format whose default trace of a job has the inputs.
+const FIRST_JOB_WITH_INPUTS: u32 = 20;
+/// The levels, and the first format of each.
+const LEVELS: [(&str, u32); 4] = [("sync", 14), ("atomics", 14), ("serial", 16), ("syscall", 17)];
 
 #[derive(Clone, Copy)]
 struct Release {
@@ -59,9 +66,15 @@ pub(crate) fn tests() -> Vec<Test> {
         let (commit, format) = line.split_once(' ').expect("a commit and a format");
         let release = Release { commit, format: format.parse().expect("a format") };
         tests.push(Test::new(format!("released::{commit}::stored"), Tier::Full, move || {
-            stored(release);
+            stored(release.format, &release.format.to_string(), &LEVELS);
             Ok(())
         }));
+        if release.format >= FIRST_JOB_WITH_INPUTS {
+            tests.push(Test::new(format!("released::{commit}::stored_job_from_its_inputs"), Tier::Full, move || {
+                stored_job_from_its_inputs(release);
+                Ok(())
+            }));
+        }
         if release.format >= FIRST_STORED_JOB {
             tests.push(Test::new(format!("released::{commit}::stored_job_and_recipe"), Tier::Full, move || {
                 stored_job_and_recipe(release);
@@ -83,6 +96,11 @@ impl Release {
     /// Gives the commands of `site` the release's sources and programs as `$RELEASE`.
     fn add_to(self, site: Site) -> Site {
         site.with_variable("RELEASE", &format!("{REPOSITORY}/target/released/{}", self.commit))
+    }
+
+    /// What a replay of the release's default trace of a job needs.
+    fn flag_for_default_job(self) -> &'static str {
+        if self.format < FIRST_JOB_WITH_INPUTS { "--run-again" } else { "" }
     }
 
     /// A site with `./layout` and its input.
@@ -114,35 +132,67 @@ fn expect_replays(site: &Site, trace: &str, recorded: &Ended) {
     }
 }
 
-/// Replays the traces that `guests/released/store.sh` has stored, one for each level of the release.
-fn stored(release: Release) {
-    const LEVELS: [(&str, u32); 4] = [("sync", 14), ("atomics", 14), ("serial", 16), ("syscall", 17)];
+/// Replays the traces that `guests/released/store.sh` has stored under this `name`, one for each of the `levels` that their
+/// format has.
+fn stored(format: u32, name: &str, levels: &[(&str, u32)]) -> Site {
     needs::STORED_LIBC.require();
     if !is_x86_feature_detected!("avx2") || !is_x86_feature_detected!("xsavec") {
         skip("needs a processor with AVX2 and XSAVEC");
     }
     let site = Site::new().with_variable("CONDA", &format!("{REPOSITORY}/target/stored-libc/conda"));
-    site.run(&format!("tar --no-same-owner -xf \"$GUESTS\"/released/traces/{}.tar.xz", release.format)).expect_code(0);
-    for (trace, _) in LEVELS.iter().filter(|(_, since)| *since <= release.format) {
+    site.run(&format!("tar --no-same-owner -xf \"$GUESTS\"/released/traces/{name}.tar.xz")).expect_code(0);
+    for (trace, _) in levels.iter().filter(|(_, since)| *since <= format) {
         let restore = r#"cp "$CONDA"/lib/libgcc_s.so.1 "$CONDA"/*/sysroot/lib64/lib[cm].so.6 . &&
             cp "$CONDA"/*/sysroot/lib64/ld-linux-x86-64.so.2 . && touch -r ../layout *"#;
         site.run(&format!("cd {trace}/files/tmp/demo/glibc && {restore}")).expect_code(0);
-        assert_eq!(relive_trace::manifest::Manifest::read(&site.path(trace)).unwrap().format, release.format);
+        assert_eq!(relive_trace::manifest::Manifest::read(&site.path(trace)).unwrap().format, format);
         expect_replays(&site, trace, &site.run(&format!("cat {trace}.stdout")).expect_code(0));
+    }
+    site
+}
+
+/// Built with Rust 1.100, release 0.5.0 has left the error of a failed `dlsym` in the program's heap.
+#[test(full)]
+fn a_stored_trace_with_a_failed_lookup_in_its_heap_replays() {
+    let site = stored(19, "19-rust-1.100", &[("sync", 14), ("serial", 16)]);
+    for trace in ["sync", "serial"] {
+        let recording = Recording::open(&site.path(trace)).unwrap();
+        assert_eq!(DerivedOrder::keeps_failed_lookup(&site.path(trace), &recording), Some(true), "{trace}");
     }
 }
 
-/// Replays the default trace of an MPI job that `guests/released/store_job.sh` has stored, and follows its recipe.
-fn stored_job_and_recipe(release: Release) {
+/// Unpacks what `guests/released/store_job.sh` has stored, and returns the job's output.
+fn stored_job(release: Release) -> (Site, String) {
     let site = Mpi::Mpich.site();
     let unpack = format!("tar --no-same-owner -xf \"$GUESTS\"/released/traces/{}-job.tar.xz", release.format);
-    let recorded = site.run(&format!("{unpack} && cat job.stdout")).expect_code(0);
+    let recorded = site.run(&format!("{unpack} && cat job.stdout")).expect_code(0).text();
     assert_eq!(site.stats("job")["ranks"].as_array().unwrap().len(), 3);
-    // The trace has no copies of its libraries, which an update of the system may have replaced.
+    (site, recorded)
+}
+
+fn stored_job_from_its_inputs(release: Release) {
+    let (site, recorded) = stored_job(release);
+    let libraries = relive_trace::manifest::Manifest::read(&site.path("job/rank-0")).unwrap().libraries;
+    if !libraries.iter().all(|library| binary_id::is_same(library, library.path.as_path())) {
+        skip("needs the builds of glibc and MPICH with which the job was recorded");
+    }
     for part in ["", "--rank 0"] {
-        let replay = format!("mount --bind . /mnt && relive replay --allow-rebuilt {part} job");
-        let replayed = site.run(&format!("unshare --mount sh -c '{replay}'")).expect_code(0);
-        assert_eq!(replayed.text(), recorded.text(), "{}", replayed.stderr);
+        assert_eq!(site.run(&format!("relive replay {part} job")).expect_code(0).text(), recorded);
+    }
+}
+
+/// Runs the job of the stored default trace again, and follows the stored recipe.
+fn stored_job_and_recipe(release: Release) {
+    let (site, recorded) = stored_job(release);
+    // The trace has no copies of its libraries, which an update of the system may have replaced.
+    let replay = |flags: &str| {
+        site.run(&format!("unshare --mount sh -c 'mount --bind . /mnt && relive replay --allow-rebuilt {flags} job'"))
+    };
+    if release.format < FIRST_JOB_WITH_INPUTS {
+        expect_message(&replay("").expect_code(125), &["add --run-again"]);
+    }
+    for flags in ["--run-again", "--run-again --rank 0"] {
+        assert_eq!(replay(flags).expect_code(0).text(), recorded);
     }
     site.run("gcc -g -pthread -o eviction eviction.c").expect_code(0);
     site.run("relive hunt --seed 1 --again recipe.json ./eviction").expect_code(66);
@@ -320,7 +370,9 @@ fn job(release: Release, mpi: Mpi) {
     // Rank 0 prints all the output.
     for (trace, recorded) in [("T", &ordered), ("M", &contained)] {
         assert_eq!(site.stats(trace)["ranks"].as_array().unwrap().len(), 3);
-        assert_eq!(site.run(&format!("relive replay {trace}")).expect_code(0).text(), recorded.text());
+        let flag = if trace == "T" { release.flag_for_default_job() } else { "" };
+        assert_eq!(site.run(&format!("relive replay {flag} {trace}")).expect_code(0).text(), recorded.text());
+        site.run(&format!("relive replay {flag} --rank 0 {trace}")).expect_code(0);
         expect_replays(&site, &format!("--rank 0 {trace}"), recorded);
     }
     site.run("rm -r T M guest").expect_code(0);
@@ -328,7 +380,8 @@ fn job(release: Release, mpi: Mpi) {
     // A release of format 16 has ordered no OpenMP construct, and has not initialised hwloc.
     site.run("$MPICC -fopenmp -o hybrid \"$GUESTS\"/mpi/openmp.c -Wl,--no-as-needed -lhwloc").expect_code(0);
     run_release(&site, "record -o H $MPIRUN -n 2 ./hybrid unread-race").expect_code(0);
-    site.run("relive replay H && relive replay --rank 1 H").expect_code(0);
+    site.run(&format!("relive replay {0} H && relive replay {0} --rank 1 H", release.flag_for_default_job()))
+        .expect_code(0);
 }
 
 /// The output depends on the order of the OpenMP constructs.
@@ -340,7 +393,8 @@ fn hybrid_job(release: Release, mpi: Mpi) {
         let record = format!("record -q {flags} -o {trace} $MPIRUN -n 2 ./guest {arguments}");
         let recorded = run_release(&site, &record).expect_code(0);
         assert!(!recorded.stdout.is_empty(), "{}", recorded.stderr);
-        for replay in [format!("relive replay {trace}"), format!("relive replay --rank 0 {trace}")] {
+        let flag = if trace == "T" { release.flag_for_default_job() } else { "" };
+        for replay in [format!("relive replay {flag} {trace}"), format!("relive replay {flag} --rank 0 {trace}")] {
             assert_eq!(site.run(&replay).expect_code(0).text(), recorded.text(), "{replay}");
         }
     }

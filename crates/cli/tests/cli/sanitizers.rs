@@ -109,7 +109,7 @@ fn the_leak_check_runs_only_on_request_and_then_ends_the_recording() {
         let recorded = sandbox.shell(&format!("ASAN_OPTIONS=detect_leaks=1 \"$RELIVE\" record {program}"));
         let replayed = sandbox.relive(["replay"]);
         let end = "relive: the recording ends here: the program did something that can't be recorded";
-        assert_eq!((replayed.status, &*replayed.stderr), (Some(status), end));
+        assert_eq!((replayed.status, &*replayed.stderr), (Some(125), end));
         assert_eq!((recorded.status, &*recorded.stdout), (Some(status), EXPECTED_OUTPUT), "{}", recorded.stderr);
         assert!(recorded.stderr.contains("uses clone"), "{}", recorded.stderr);
         assert_eq!(recorded.stderr.contains("detected memory leaks"), status == 1, "{}", recorded.stderr);

@@ -225,7 +225,7 @@ fn a_clone_vm_process_ends_the_recording_without_harming_the_program() {
         let recorded = site.relive(&["record", "--level=sync", "-o", "trace", "./shares"]).expect_code(0);
         assert_eq!(recorded.text(), "before\nafter\n");
         assert!(recorded.stderr.contains("uses clone"), "{}", recorded.stderr);
-        let replayed = site.relive(&["replay", "trace"]).expect_code(0);
+        let replayed = site.relive(&["replay", "trace"]).expect_code(125);
         assert_eq!(replayed.text(), "before\n", "{}", replayed.stderr);
         fs::remove_dir_all(site.path("trace")).expect("the trace");
     }
@@ -243,11 +243,11 @@ fn a_child_of_clone_changes_no_file_in_a_replay() {
         for level in ["--level=sync", "--level=serial"] {
             site.relive(&["record", level, "-o", "trace", "./marks"]).expect_code(0);
             fs::remove_dir(site.path("made")).expect("the recorded program has made it");
-            let replayed = site.relive(&["replay", "trace"]).expect_code(0);
-            assert!(!site.path("made").exists(), "{flags}, {level}");
-            let is_cut = replayed.stderr.starts_with("relive: the recording ends here");
             // A child that shares nothing is recorded as a fork.
-            assert_eq!(is_cut, level == "--level=sync" && flags != "0", "{}", replayed.stderr);
+            let is_cut = level == "--level=sync" && flags != "0";
+            let replayed = site.relive(&["replay", "trace"]).expect_code(if is_cut { 125 } else { 0 });
+            assert!(!site.path("made").exists(), "{flags}, {level}");
+            assert_eq!(replayed.stderr.starts_with("relive: the recording ends here"), is_cut, "{}", replayed.stderr);
             fs::remove_dir_all(site.path("trace")).expect("the trace");
         }
     }

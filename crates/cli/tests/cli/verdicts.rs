@@ -3,6 +3,7 @@
 mod children;
 mod crashes;
 mod last_writes;
+mod other_output;
 mod released;
 
 use relive_testing::sandbox;

@@ -80,7 +80,7 @@ fn a_crash_that_does_not_recur_is_a_divergence() {
     let site = with_c("");
     site.record("sh -c './objects end segv; true'").expect_code(0);
     site.write("variant", "1");
-    let replayed = site.run("relive replay T --stall-timeout 1s").expect_code(125);
+    let replayed = site.run("relive replay T --idle-timeout 1s").expect_code(125);
     expect_message(&replayed, &["process 0: exits with 0, but crashed with signal 11 in the recording"]);
 }
 
@@ -113,7 +113,7 @@ fn a_divergence_is_named() {
     ];
     for (variant, parts) in cases {
         site.write("variant", variant);
-        expect_message(&site.run("relive replay T --stall-timeout 700ms").expect_code(125), parts);
+        expect_message(&site.run("relive replay T --idle-timeout 700ms").expect_code(125), parts);
     }
 }
 
@@ -123,7 +123,7 @@ fn a_full_tape_stops_the_recording_and_not_the_program() {
     let recorded = site.record("sh -c 'ulimit -f 16; exec ./objects threads 5000'");
     assert!(recorded.text().starts_with("40000 turns"), "{}", recorded.text());
     expect_error(recorded, &["limit on the size of files", "valid up to there"]);
-    expect_message(&site.run("relive replay T").expect_code(0), &["the recording ends here", "limit"]);
+    expect_message(&site.run("relive replay T").expect_code(125), &["the recording ends here", "limit"]);
 }
 
 #[test]

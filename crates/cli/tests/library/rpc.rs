@@ -133,7 +133,7 @@ fn a_handler_that_panics_or_ends_its_processor_does_so_again() {
         assert!(site.expect_replays(&recorded, 2).stderr.contains(message));
         if method == "Abort" {
             site.write("is_fixed", "1");
-            site.run("relive replay T --stall-timeout 1s").expect_code(125);
+            site.run("relive replay T --idle-timeout 1s").expect_code(125);
         }
     }
 }
@@ -201,8 +201,7 @@ fn a_divergence_names_the_entry_point_and_ends_all_processors() {
     ];
     for (variant, parts) in cases {
         site.write("variant", variant);
-        let replayed =
-            site.run("relive replay T --stall-timeout 2s; status=$?; ss -Hlt; exit $status").expect_code(125);
+        let replayed = site.run("relive replay T --idle-timeout 2s; status=$?; ss -Hlt; exit $status").expect_code(125);
         expect_message(&replayed, &[&["processor `server`: entry point `lab.Lab`"], &parts[..]].concat());
         assert!(!replayed.text().contains("LISTEN"), "{}", replayed.text());
     }
@@ -218,7 +217,7 @@ fn processors_need_distinct_names_and_must_all_replay() {
     site.record("sh run.sh").expect_code(0);
     for (script, missing) in [(SERVE, "client"), ("./program stop client 127.0.0.1:5000", "server"), ("true", "")] {
         site.write("run.sh", script);
-        let replayed = site.run("relive replay T --stall-timeout 1s").expect_code(125);
+        let replayed = site.run("relive replay T --idle-timeout 1s").expect_code(125);
         expect_message(&replayed, &[&format!("processor `{missing}"), "` is missing"]);
     }
 }

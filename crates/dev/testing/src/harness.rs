@@ -140,7 +140,7 @@ impl Recording {
     /// Replays the recording with an event log, and returns the report of `relive locks`.
     pub fn locks(&self) -> Ended {
         let mut command = self.settings.relive();
-        command.args(["locks", "--quiet"]).arg(self.trace());
+        command.args(["locks", "--quiet", "--run-again"]).arg(self.trace());
         self.settings.run_on_trace(command)
     }
 

@@ -34,6 +34,9 @@ pub use relive_testing_macro::test;
 use std::path::Path;
 use std::sync::OnceLock;
 
+/// What relive says before it replays a program without its inputs.
+pub const RUNS_AGAIN: &str = "relive: the trace has no inputs, so the program runs again, on real files and sockets";
+
 /// The root of the repository.
 pub const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../..");
 

@@ -17,7 +17,8 @@ pub struct Run {
     pub status: Option<i32>,
     /// Standard output.
     pub stdout: String,
-    /// Standard error, with the sandbox's path replaced by `SANDBOX` and sizes replaced by `SIZE`.
+    /// Standard error, with the sandbox's path replaced by `SANDBOX` and sizes replaced by `SIZE`. It lacks
+    /// [`crate::RUNS_AGAIN`], which the tests of `no_effects` check.
     pub stderr: String,
 }
 
@@ -86,7 +87,8 @@ impl Sandbox {
         let Output { status, stdout, stderr } = child.wait_with_output().unwrap();
         let folder = fs::canonicalize(self.folder.path()).unwrap();
         let stderr = String::from_utf8(stderr).unwrap().replace(&*folder.to_string_lossy(), "SANDBOX");
-        let stderr = stderr.lines().map(without_sizes).collect::<Vec<_>>().join("\n");
+        let stderr =
+            stderr.lines().filter(|&line| line != crate::RUNS_AGAIN).map(without_sizes).collect::<Vec<_>>().join("\n");
         Run { status: status.code(), stdout: String::from_utf8(stdout).unwrap(), stderr }
     }
 

@@ -104,7 +104,7 @@ fn attaching(
 ) -> Result<(Command, u32), LibraryError> {
     control.set(PAUSED, target.header.id);
     // The terminal belongs to gdb, and Ctrl-C must reach only gdb.
-    let running = replay.start(control, held, &mut |command| {
+    let running = replay.start(control, held, &mut |_, command| {
         command.stdin(Stdio::null()).process_group(0);
         Ok(())
     })?;

@@ -12,6 +12,7 @@ use relive_processes::launch::supervise::{Outcome, Woken};
 use relive_processes::private_folder;
 use relive_processes::program::Program;
 use relive_processes::redact::Pattern;
+use relive_store::printed::{self, Printed};
 use relive_tape::control::{Failure, IS_CLOSED};
 use relive_tape::header::{Ending, Kind, SUFFIX};
 use relive_tape::{part_id, rpc};
@@ -79,7 +80,10 @@ pub fn record(options: &RecordOptions<'_>) -> Result<Recorded, LibraryError> {
         }
         let _ = fs::remove_file(part.path(options.folder));
     };
-    let outcome = run(&mut part, options).inspect_err(|_| discard(&part))?;
+    let printed = Printed::new(options.folder, Some(options.part));
+    let printed =
+        printed.map_err(LibraryError::of("copy the output for", options.folder)).inspect_err(|_| discard(&part))?;
+    let outcome = run(&mut part, options, printed.as_ref()).inspect_err(|_| discard(&part))?;
     let files = tapes_of(&part, options.folder);
     if files.is_empty() && part.stopped.is_none() {
         discard(&part);
@@ -91,6 +95,9 @@ pub fn record(options: &RecordOptions<'_>) -> Result<Recorded, LibraryError> {
     }
     trim(&files, options.folder);
     part.tapes = files.iter().map(|file| (file.name.clone(), file.checksum())).collect();
+    if let Some(Err(cause)) = printed.map(|printed| printed.store()) {
+        part.stopped.get_or_insert(format!("the checksums of its output cannot be written: {cause}"));
+    }
     // On a full disk the unfinished manifest remains, and the trace is valid with it.
     if let Err(cause) = part.write(options.folder) {
         part.stopped.get_or_insert(format!("its manifest cannot be completed: {cause}"));
@@ -127,7 +134,9 @@ fn describe(options: &RecordOptions<'_>) -> Result<Part, LibraryError> {
 /// Reserves the part's name by creating its manifest exclusively, because other hosts may be writing to the folder.
 fn reserve(part: &Part, folder: &Path) -> Result<(), LibraryError> {
     let entries = fs::read_dir(folder).map_err(LibraryError::of("read", folder))?.flatten();
-    let is_of_part = |name: &str| name.starts_with('.') || name.ends_with(SUFFIX) || name.ends_with(".part.json");
+    let is_of_part = |name: &str| {
+        name.starts_with('.') || [SUFFIX, ".part.json"].iter().chain(&printed::FILES).any(|end| name.ends_with(end))
+    };
     if !entries.into_iter().all(|entry| is_of_part(&entry.file_name().to_string_lossy())) {
         return Err(LibraryError::NotForParts(folder.to_owned()));
     }
@@ -144,12 +153,16 @@ fn reserve(part: &Part, folder: &Path) -> Result<(), LibraryError> {
 }
 
 /// Runs the command to its end, and notes that end in `part`.
-fn run(part: &mut Part, options: &RecordOptions<'_>) -> Result<Outcome, LibraryError> {
+fn run(part: &mut Part, options: &RecordOptions<'_>, printed: Option<&Printed>) -> Result<Outcome, LibraryError> {
     let program = Path::new(&options.command[0]);
     let control = Control::for_recording(options.folder)?;
     let held = BlockedSignals::new().map_err(LibraryError::of("start", program))?;
     let family = Family::new();
-    let child = command::start(&mut command::prepare(part, options.runtime, &control)?, &held)?;
+    let mut command = command::prepare(part, options.runtime, &control)?;
+    if let Some(printed) = printed {
+        printed.pass_to(&mut command);
+    }
+    let child = command::start(&mut command, &held)?;
     let outcome = loop {
         let woken = child.wait(&held, None, Some(TICK)).map_err(LibraryError::of("wait for", program))?;
         if let Some(reported) = control.reported().filter(|reported| reported.failure == Failure::Refused) {

@@ -2,12 +2,14 @@
 
 use crate::control::Control;
 use crate::family::Family;
-use crate::watchdog::{Running, Verdict, Watchdog};
+use crate::watchdog::{Divergence, Running, Verdict, Watchdog};
 use crate::{LibraryError, LibraryTrace, command};
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::Woken;
 use relive_store::event_log::{self, EventLogs};
+use relive_store::printed::{Extent, Printed};
 use relive_trace::library::Part;
+use relive_trace::manifest::Outcome;
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -30,9 +32,11 @@ pub struct Replay<'a> {
     /// The runtime to preload.
     pub runtime: &'a Path,
     /// The time without progress that counts as a divergence; `None` derives it from the recording.
-    pub stall_timeout: Option<Duration>,
+    pub idle_timeout: Option<Duration>,
     /// RPC messages may differ from the recording.
     pub allows_other_data: bool,
+    /// The output must not differ.
+    pub checks_output: bool,
 }
 
 /// Where the output of a replay goes.
@@ -81,7 +85,10 @@ impl Replay<'_> {
         let held = BlockedSignals::new().map_err(failed("replay"))?;
         let family = Family::with_orphans();
         let mut captures = Vec::new();
-        let mut redirect = |command: &mut std::process::Command| {
+        let mut copies = Vec::new();
+        let mut redirect = |part: &Part, command: &mut std::process::Command| {
+            let printed = if self.checks_output { Printed::new(self.trace.folder(), Some(&part.name))? } else { None };
+            copies.push(printed.filter(Printed::is_recorded).inspect(|printed| printed.pass_to(command)));
             if output.is_hidden {
                 command.stdout(Stdio::null()).stderr(Stdio::null());
             }
@@ -102,7 +109,26 @@ impl Replay<'_> {
         for mut capture in captures {
             capture.rewind().and_then(|()| capture.read_to_end(&mut captured)).map_err(failed("read the output of"))?;
         }
-        Ok(Replayed { verdict: verdict?, output: captured, warning: control.warning() })
+        let verdict = self.check_output(verdict?, &copies).map_err(failed("check the output of"))?;
+        Ok(Replayed { verdict, output: captured, warning: control.warning() })
+    }
+
+    /// Turns `verdict` into a divergence if a part has printed something else than in the recording. `copies` has an entry
+    /// for each part.
+    fn check_output(&self, verdict: Verdict, copies: &[Option<Printed>]) -> io::Result<Verdict> {
+        for (part, printed) in self.parts.iter().zip(copies) {
+            let Some(printed) = printed else { continue };
+            let extent = match (&verdict, part.outcome) {
+                (Verdict::AsRecorded, Some(Outcome::Exited(_))) => Extent::All,
+                (Verdict::AsRecorded | Verdict::RecordingEnds(_), _) => Extent::Start,
+                _ => break,
+            };
+            if let Some(difference) = printed.difference(part.format, extent)? {
+                let headline = format!("part `{}`: {difference}", part.name);
+                return Ok(Verdict::Diverged(Divergence { headline, waits: Vec::new(), is_of_output: true }));
+            }
+        }
+        Ok(verdict)
     }
 
     /// Starts the commands of the parts, calling `adjust` on each one first.
@@ -110,7 +136,7 @@ impl Replay<'_> {
         &self,
         control: &Control<'_>,
         held: &BlockedSignals,
-        adjust: &mut dyn FnMut(&mut std::process::Command) -> io::Result<()>,
+        adjust: &mut dyn FnMut(&Part, &mut std::process::Command) -> io::Result<()>,
     ) -> Result<Vec<Running<'_>>, LibraryError> {
         let mut running: Vec<Running<'_>> = Vec::new();
         for &part in &self.parts {
@@ -118,7 +144,7 @@ impl Replay<'_> {
                 std::thread::sleep(Duration::from_millis(part.started_ms - previous.part.started_ms).min(DELAY_MAX));
             }
             let mut command = command::prepare(part, self.runtime, control)?;
-            adjust(&mut command).map_err(LibraryError::of("start", command.get_program()))?;
+            adjust(part, &mut command).map_err(LibraryError::of("start", command.get_program()))?;
             running.push(Running { part, child: command::start(&mut command, held)?, outcome: None });
         }
         Ok(running)

@@ -48,6 +48,8 @@ pub struct Divergence {
     pub headline: String,
     /// For a stall, what each thread or processor waits for.
     pub waits: Vec<String>,
+    /// Every event was replayed, and only the output differs.
+    pub is_of_output: bool,
 }
 
 /// The first process of a part.
@@ -69,7 +71,7 @@ pub(crate) struct Watchdog<'a> {
 }
 
 fn diverged(headline: String) -> Verdict {
-    Verdict::Diverged(Divergence { headline, waits: Vec::new() })
+    Verdict::Diverged(Divergence { headline, waits: Vec::new(), is_of_output: false })
 }
 
 /// Why the recording of a part ended, if the program did not end by itself.
@@ -93,7 +95,7 @@ pub(crate) fn reported(trace: &LibraryTrace, control: &Control<'_>) -> Result<Op
         return Err(LibraryError::Refused { action: "replay", path: trace.folder().to_owned(), why: reported.message });
     }
     let owner = reported.tape.map_or_default(|tape| format!("{}: ", trace.describe(tape)));
-    Ok(Some(Divergence { headline: owner + &reported.message, waits: Vec::new() }))
+    Ok(Some(Divergence { headline: owner + &reported.message, waits: Vec::new(), is_of_output: false }))
 }
 
 impl<'a> Watchdog<'a> {
@@ -223,7 +225,11 @@ impl<'a> Watchdog<'a> {
         };
         let mut waits: Vec<String> = open.iter().take(WAITS_SHOWN).map(describe).collect();
         waits.extend((open.len() > WAITS_SHOWN).then(|| format!("and {} more", open.len() - WAITS_SHOWN)));
-        Verdict::Diverged(Divergence { headline: format!("no event for {:.1?}", self.activity.quiet()), waits })
+        Verdict::Diverged(Divergence {
+            headline: format!("no event for {:.1?}", self.activity.quiet()),
+            waits,
+            is_of_output: false,
+        })
     }
 }
 

@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 const PREFIX: &str = ".replay-";
 /// A symbolic link, which gets its name and its text in one step.
 const FAILED: &str = "failed";
-/// For how long a rank waits to see all others. Then their hosts share no folder. Ranks with gaps then report it and
-/// run the job again if they can; others silently replay alone.
+/// For how long a rank waits to see all others. Then their hosts share no folder. Ranks with gaps then report it, and
+/// others silently replay alone.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a rank checks whether the others have arrived or left.
 const POLL: Duration = Duration::from_millis(20);

@@ -9,7 +9,7 @@ use relive_trace::mpi::files::{NAME, Use, flag};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -42,26 +42,6 @@ fn version_of(path: &Path) -> Option<[u64; 2]> {
     Some(if found.is_file() { [found.len(), modified_ns] } else { [0; 2] })
 }
 
-/// Appends to the list in a rank's `folder` the present state of the files that the rank has written.
-pub fn note_end(folder: &Path) {
-    let Ok(list) = fs::read(folder.join(NAME)) else { return };
-    let time_ns = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64;
-    let (mut rest, mut added) = (list.as_slice(), Vec::new());
-    while !rest.is_empty() {
-        // Nothing can follow an entry that is incomplete.
-        let Some(Use { flags, path, .. }) = Use::take(&mut rest) else { return };
-        if flags & flag::WRITES != 0 {
-            let version = version_of(Path::new(OsStr::from_bytes(path)));
-            let [bytes, modified_ns] = version.unwrap_or_default();
-            let flags = flag::AT_END | if version.is_some() { flag::EXISTS } else { 0 };
-            added.extend(Use { time_ns, bytes, modified_ns, flags, path }.head());
-            added.extend(path);
-        }
-    }
-    // Without these entries a replay only notices outputs that are missing.
-    let _ = File::options().append(true).open(folder.join(NAME)).and_then(|mut file| file.write_all(&added));
-}
-
 /// How a file differs from what the recording found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
@@ -91,18 +71,6 @@ struct Found {
     version: Option<[u64; 2]>,
     /// The bits of [`flag`] of all uses up to the first that writes.
     flags: u32,
-    /// The same as `version` after the job, if that is known.
-    at_end: Option<AtEnd>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct AtEnd(Option<[u64; 2]>);
-
-impl Found {
-    /// Whether the job has changed the file, as far as is known.
-    fn is_output(&self) -> bool {
-        self.flags & flag::WRITES != 0 && self.at_end.is_none_or(|AtEnd(version)| version != self.version)
-    }
 }
 
 /// The files of a job.
@@ -120,18 +88,14 @@ impl UsedFiles {
         for mut rest in lists.iter().map(Vec::as_slice) {
             uses.extend(std::iter::from_fn(|| Use::take(&mut rest)));
         }
+        uses.retain(|it| it.flags & flag::AT_END == 0);
         uses.sort_by_key(|it| it.time_ns);
         let mut files = Self::default();
         for Use { bytes, modified_ns, flags, path, .. } in uses {
             let version = (flags & flag::EXISTS != 0).then_some([bytes, modified_ns]);
-            let found = files.0.entry(Path::new(OsStr::from_bytes(path)).components().collect()).or_insert(Found {
-                version,
-                flags,
-                at_end: None,
-            });
-            if flags & flag::AT_END != 0 {
-                found.at_end = Some(AtEnd(version));
-            } else if found.flags & flag::WRITES == 0 {
+            let path = Path::new(OsStr::from_bytes(path)).components().collect();
+            let found = files.0.entry(path).or_insert(Found { version, flags });
+            if found.flags & flag::WRITES == 0 {
                 found.flags |= flags;
             }
         }
@@ -159,20 +123,16 @@ impl UsedFiles {
         changed
     }
 
-    /// Whether a file that the job wrote is missing or has changed, while the others are as the recording found them.
-    #[must_use]
-    pub fn lacks_only_outputs(&self) -> bool {
-        let is_lost = |(path, found): (&PathBuf, &Found)| match found.at_end {
-            Some(AtEnd(version)) => version.is_some() && version_of(path) != version,
-            None => version_of(path).is_none(),
-        };
-        self.0.iter().filter(|(_, found)| found.is_output()).any(is_lost) && self.has_same_inputs()
+    /// Whether the trace has the lists. An old or a redacted one does not.
+    pub fn are_listed(trace: &JobTrace) -> bool {
+        job::rank_folder(trace.folder(), 0).join(NAME).exists()
     }
 
-    /// Whether the files that the job has not changed are as the recording found them.
-    #[must_use]
-    pub fn has_same_inputs(&self) -> bool {
-        self.changed().iter().all(|file| self.0[&file.path].is_output())
+    /// The files that the job has written, renamed or removed, and that exist now.
+    pub fn replaceable(&self) -> impl Iterator<Item = &Path> {
+        let written =
+            self.0.iter().filter(|(_, found)| found.flags & flag::WRITES != 0).map(|(path, _)| path.as_path());
+        written.filter(|path| fs::symlink_metadata(path).is_ok_and(|it| !it.is_dir()))
     }
 
     /// Runs `replay`, and then removes the outputs that it has created, over which the next replay would trip. Files that
@@ -206,7 +166,7 @@ mod tests {
     #[test]
     fn a_file_of_the_kernel_has_not_changed() {
         let changed = |bytes| {
-            let found = Found { version: Some([bytes, 1]), flags: flag::LOOKS | flag::READS, at_end: None };
+            let found = Found { version: Some([bytes, 1]), flags: flag::LOOKS | flag::READS };
             UsedFiles([("/proc/mounts".into(), found)].into()).changed().len()
         };
         assert_eq!([changed(0), changed(1)], [0, 1]);

@@ -12,10 +12,10 @@
 mod board;
 mod error;
 pub mod files;
+mod keeper;
 mod launcher;
 mod member;
 mod nested;
-mod printed;
 pub mod processors;
 mod spool;
 mod trace;
@@ -23,13 +23,13 @@ mod trace;
 pub use board::Board;
 pub use board::{Activity, Stage, Status};
 pub use error::JobError;
+pub use keeper::{Keeper, printed_by_rank};
 pub use launcher::{Launcher, Output, Ran, find_program, has_started_launcher};
 pub use member::{Linked, Member, linked};
 pub use member::{environment_for_replay, without_memory_hooks};
 pub use nested::NestedJob;
-pub use printed::{Extent, Keeper, Printed};
 pub use spool::Spool;
-pub use trace::{Calls, JobTrace, create_rank_folder, derived_folder, keep_unfinished};
+pub use trace::{Calls, JobTrace, Obstacle, create_rank_folder, derived_folder, keep_unfinished};
 pub use trace::{DERIVING, abort_of, function_name};
 
 /// The empty file that marks a trace which was derived under `--allow-other-data`.

@@ -3,7 +3,6 @@
 
 use super::{JobError, Launcher, Member};
 use relive_processes::launch::supervise::Outcome;
-use relive_processes::program_names::Kind;
 use relive_processes::{binary_id, private_folder};
 use relive_store::data_file::Series;
 use relive_sys::linux::constants;
@@ -24,6 +23,20 @@ pub struct JobTrace {
     job: Option<Job>,
     manifests: Vec<Manifest>,
     failed_first: Option<(u32, Calls)>,
+}
+
+/// Why a job whose trace has the inputs cannot run again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    /// The trace has only the inputs.
+    #[error("it was recorded with --messages or --level, which leave out the order that a real run needs")]
+    NoOrder,
+    /// A rank has made a window.
+    #[error("the order of its one-sided communication is not recorded")]
+    Windows,
+    /// A rank's working folder is gone.
+    #[error("its working folder no longer exists")]
+    NoFolder,
 }
 
 /// A summary of the MPI logs of one rank.
@@ -207,50 +220,24 @@ impl JobTrace {
         (0..self.size()).all(|rank| self.replays_alone(rank))
     }
 
-    /// Whether a trace with inputs can also be replayed on the real library, given an MPI launcher.
-    pub fn can_run_again(&self) -> bool {
-        self.holds_order()
-            && self.manifests.iter().all(|manifest| manifest.folder.as_path().is_dir())
-            && !(0..self.size()).any(|rank| self.has_mark(rank, marks::WINDOWS))
-    }
-
-    /// Whether threads of OpenMP, or those of a warning, may have run in parallel. A data race among them can spoil a replay
-    /// from the inputs, which repeats their waits, and yet not one on the real library.
-    pub fn has_thread_pools(&self) -> bool {
-        self.folder.join(marks::WARNED).exists() || self.manifests.iter().any(|it| it.level == manifest::Level::Atomics)
-    }
-
-    /// Whether a rank may have had a team of OpenMP threads at the sync level, as when it is bound to one core and asks for
-    /// one. Its replay from the inputs then succeeds only by chance.
-    pub fn has_unordered_teams(&self) -> bool {
-        let is_runtime = |path: &Path| {
-            path.file_name().and_then(|it| it.to_str()).is_some_and(|it| Kind::OpenMpLibrary.includes(it))
-        };
-        let mut at_sync_level = self.manifests.iter().filter(|it| it.level == manifest::Level::Sync);
-        at_sync_level.any(|it| it.libraries.iter().any(|file| is_runtime(file.path.as_path())))
-    }
-
-    /// Whether the recording has warned that threads may not replay from the inputs, and no replay has tried that yet.
-    pub fn are_inputs_in_doubt(&self) -> bool {
-        let has = |mark| self.folder.join(mark).exists();
-        self.has_inputs() && has(marks::WARNED) && !has(marks::INPUTS_TRIED) && !has(marks::INPUTS_REFUTED)
-    }
-
-    /// Notes that the whole job has been replayed from its inputs, with whatever result.
-    pub fn note_inputs_tried(&self) {
-        if self.are_inputs_in_doubt() {
-            let _ = private_folder::create_file(&self.folder.join(marks::INPUTS_TRIED));
+    /// What keeps a trace with inputs from a replay on the real library, besides a missing MPI launcher.
+    pub fn obstacle_to_running_again(&self) -> Option<Obstacle> {
+        if !self.holds_order() {
+            Some(Obstacle::NoOrder)
+        } else if (0..self.size()).any(|rank| self.has_mark(rank, marks::WINDOWS)) {
+            Some(Obstacle::Windows)
+        } else if !self.manifests.iter().all(|manifest| manifest.folder.as_path().is_dir()) {
+            Some(Obstacle::NoFolder)
+        } else {
+            None
         }
     }
 
-    /// Whether [`Self::refute_inputs`] was called.
-    pub fn are_inputs_refuted(&self) -> bool {
-        self.folder.join(marks::INPUTS_REFUTED).exists()
-    }
-
-    /// Notes that only a replay on the real library has matched the recording. Otherwise the next one finds that out again.
-    pub fn refute_inputs(&self) {
-        let _ = private_folder::create_file(&self.folder.join(marks::INPUTS_REFUTED));
+    /// Whether the user has recorded the job with `--order-only`. Earlier formats had no other default, nor had their hunts.
+    pub fn is_order_only(&self) -> bool {
+        const FIRST_FORMAT_WITH_INPUTS: u32 = 20;
+        self.manifests.iter().all(|manifest| manifest.is_order_only() && manifest.format >= FIRST_FORMAT_WITH_INPUTS)
+            && self.job.as_ref().is_none_or(|job| job.chaos.is_none())
     }
 
     /// Whether the programs and their libraries are still the recorded builds.
@@ -258,14 +245,6 @@ impl JobTrace {
         let files = self.manifests.iter().flat_map(|manifest| iter::once(&manifest.program).chain(&manifest.libraries));
         let by_path: BTreeMap<_, _> = files.map(|file| (file.path.as_path(), file)).collect();
         by_path.into_iter().all(|(path, file)| binary_id::is_same(file, path))
-    }
-
-    /// Notes how the ranks of this host have left the files that they wrote. Their own recorders may have been killed.
-    pub fn note_outputs(&self) {
-        let host = binary_id::host().name;
-        for (rank, _) in (0..).zip(&self.manifests).filter(|(_, manifest)| manifest.host.name == host) {
-            super::files::note_end(&job::rank_folder(&self.folder, rank));
-        }
     }
 
     /// The launcher that starts the job again.

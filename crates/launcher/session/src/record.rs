@@ -75,6 +75,8 @@ pub struct RecordOptions<'a> {
     pub version: &'a str,
     /// Also record the program's inputs, such as the results of system calls.
     pub environment: bool,
+    /// The user has asked for a trace without the inputs.
+    pub is_order_only: bool,
     /// Which operations are ordered. Levels above [`Level::Sync`] need `environment`.
     pub level: Level,
     /// With [`Level::Sync`] and `environment`: record the processes that need it at the serial level.
@@ -256,6 +258,7 @@ fn record_as(
     shared.control().declared.has_gaps.store(has_gaps.into(), Relaxed);
     let running = member.map(|rank| rank.start(options, &shared, &manifest, declared.as_ref()));
     let running = running.transpose().map_err(RecordError::Session)?;
+    let printed = startup::copy_output(options, &shared, member.is_some()).map_err(RecordError::Session)?;
     let scan_cache = scan_cache::ScanCache::load(runtime, &shared);
     let service = serve(options, &shared, data, declared.clone(), member.is_some()).map_err(RecordError::Session)?;
     let timer = flight::Timer::start(&shared, options).map_err(RecordError::Session)?;
@@ -293,8 +296,8 @@ fn record_as(
     let met = shared.loaded_accesses(&accesses);
     manifest.accesses = met.to_manifest();
     manifest.fixed_layout = started.fixed_layout;
-    let finished =
-        running.map_or(Ok(()), |rank| rank.finish(folder)).and(finish(&shared, folder, manifest, outcome, &cut));
+    let stored = running.map_or(Ok(()), rank::Running::finish).and(printed.map_or(Ok(()), |it| it.store()));
+    let finished = stored.and(finish(&shared, folder, manifest, outcome, &cut));
     let mut closed = Recorded { seed: options.chaos.map(|it| it.seed), ..summary(&shared, folder, outcome, finished) };
     closed.hidden_warnings.extend(file_copies(options));
     closed.partly_known = declared.as_ref().map(Declared::incomplete);
@@ -425,6 +428,7 @@ fn begin_manifest(
     manifest.host = options.memory.host();
     manifest.started_ms = now_ms();
     manifest.environment_recorded = options.environment;
+    manifest.inputs_left_out = !options.environment && !options.is_order_only;
     manifest.syscall_level = options.syscall_level;
     (manifest.level, manifest.level_chosen) = (options.level, options.chooses_level);
     manifest.mpi = member.map(|rank| rank.described(options));

@@ -37,6 +37,7 @@ pub mod divergence;
 pub mod ending;
 mod error;
 mod failed_lookup;
+mod for_real;
 mod gaps;
 mod instrument;
 mod logging;
@@ -110,13 +111,16 @@ pub const OUT_OF_TIME: i32 = rustix::process::Signal::ALARM.as_raw();
 
 /// The differences from the recording that a replay accepts.
 #[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub struct Allow {
     /// The program or a library may be another build.
     pub rebuilt: bool,
     /// The CPU may lack features that the recording CPU had.
     pub processor: bool,
-    /// The messages and the output of an MPI rank may differ.
+    /// Messages and output may differ, where they cannot change the course of the replay.
     pub other_data: bool,
+    /// The program may run for real, and so repeat its writes and packets.
+    pub run_again: bool,
 }
 
 /// The settings of one attempt at a replay.
@@ -274,9 +278,9 @@ impl Replayer {
         Self { spool, ..self }
     }
 
-    /// Whether another attempt can follow one that has diverged.
+    /// Whether another attempt can follow one that has diverged. Without inputs it would repeat the program's writes.
     pub fn can_retry(&self) -> bool {
-        self.spool.is_none()
+        self.spool.is_none() && self.recording.manifest.environment_recorded
     }
 
     /// Returns the replay policy for the first attempt.
@@ -304,8 +308,7 @@ impl Replayer {
         policy.is_derived() || self.uses_relaxed_order(policy)
     }
 
-    /// Whether threads wait only for their recorded dependencies. This needs recorded inputs, because otherwise a
-    /// failed attempt has side effects that a retry would repeat.
+    /// Whether threads wait only for their recorded dependencies. This needs recorded inputs, as a retry does.
     fn uses_relaxed_order(&self, policy: &Policy) -> bool {
         matches!(policy, Policy::Derive(_) | Policy::Relaxed) && self.recording.manifest.environment_recorded
     }
@@ -315,7 +318,7 @@ impl Replayer {
     ///
     /// If the retry reaches the end, the derived order is marked invalid so that later replays skip it. Without a
     /// derived order, the retry derives one; it is marked invalid only if the first attempt wrote different bytes and
-    /// the retry did not. With recorded inputs, output that the first attempt has echoed is not echoed again.
+    /// the retry did not. Output that the first attempt has echoed is not echoed again.
     ///
     /// # Errors
     /// As [`Replayer::run`].
@@ -369,6 +372,8 @@ impl Replayer {
             Service::start(Arc::clone(&shared), policy.folder(&self.folder).to_owned(), Series::Derived, None)?;
         // Without recorded inputs, a process really switches to another user during a replay too.
         let _fd_server = FdServer::start(&shared, Series::Derived, policy.folder(&self.folder), &self.runtime);
+        let printed = self.printed()?;
+        printed.iter().for_each(|printed| printed.share(&shared.control().output_copies));
         let mut child = self.start(&shared, &blocked, output.is_some())?;
         self.progress.set(Some(Arc::clone(&shared)));
         let stdout = child.stdout.take();
@@ -394,6 +399,9 @@ impl Replayer {
             return Err(ReplayError::BrokenInvariant(shared.control().broken.letters().collect()));
         }
         let mut ending = ending?;
+        if let Some(printed) = &printed {
+            ending = self.check_output(printed, ending);
+        }
         // A race analysis would go on to its next replay, and the signal would be lost.
         if self.instrument.races.is_some()
             && let Some(signal) = blocked.last().and(blocked.termination_signal())

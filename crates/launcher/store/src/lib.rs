@@ -15,6 +15,7 @@ pub mod failure;
 pub mod file_store;
 pub mod pack;
 pub mod packed;
+pub mod printed;
 pub mod process_tree;
 pub mod recorded_paths;
 pub mod removal;

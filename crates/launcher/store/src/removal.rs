@@ -41,8 +41,9 @@ const DERIVED_FILES: [&str; 14] = [
     "decisive-switch.json",
     "unchecked",
     marks::REGENERATED,
-    marks::INPUTS_REFUTED,
-    marks::INPUTS_TRIED,
+    // Replays of release 0.6.0 have left these two.
+    "inputs.refuted",
+    "inputs.tried",
 ];
 /// The temporary folders of other commands have one of these names, and then a process id.
 const TEMPORARY_FOLDERS: [&str; 5] = ["learn.", "deriving.", marks::REGENERATING, event_log::TEMPORARY, HUNT_PREFIX];

@@ -92,6 +92,7 @@ impl Cause {
         let mut words = vec!["why", "--at", &site.position];
         words.extend(selector.into_iter().flat_map(|it| ["--value", it]));
         words.extend(self.allow.processor.then_some("--allow-processor"));
+        words.extend(self.allow.run_again.then_some("--run-again"));
         words.extend(self.allow.other_data.then_some("--allow-other-data"));
         self.command_at(site, &words)
     }

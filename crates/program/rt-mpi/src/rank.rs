@@ -20,7 +20,8 @@ impl Observer for Rank {
     #[inline]
     fn action(&self, action: &Action<'_>) {
         match *action {
-            Action::Prints(number, arguments) => printed::copy(number, arguments),
+            // SAFETY: the action describes a call that has returned.
+            Action::Prints(number, arguments, result) => unsafe { printed::copy(number, arguments, result) },
             Action::CallsOnce => guide::count_once_call(),
             _ => {}
         }
@@ -128,14 +129,6 @@ impl Steering for Rank {
 
     fn signal_target(&self, pid: i32) -> Option<i32> {
         values::signal_target(pid)
-    }
-
-    fn copies_output(&self) -> bool {
-        printed::is_wanted()
-    }
-
-    fn copy_output(&self, number: usize, descriptor: usize, address: usize, count: usize) {
-        printed::copy(number, [descriptor, address, count]);
     }
 
     fn loaded_modules(&self) -> Vec<Module> {

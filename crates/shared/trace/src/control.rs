@@ -247,6 +247,8 @@ pub struct Control {
     pub accesses: Accesses,
     /// Accesses that debug information declares atomic (recording).
     pub declared: DeclaredAccesses,
+    /// The terminated paths of the files that get copies of standard output and standard error, or zeros.
+    pub output_copies: [[core::sync::atomic::AtomicU8; rank::COPY_PATH_BYTES]; 2],
     /// State that only an MPI rank uses.
     pub rank: rank::Rank,
     /// Recorded processes that have no slot in `processes`.

@@ -57,6 +57,9 @@ pub struct Manifest {
     /// Whether system calls and other inputs are recorded.
     #[serde(default, skip_serializing_if = "is_default")]
     pub environment_recorded: bool,
+    /// They are not, although the user did not ask for `--order-only`. Added in format 21.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub inputs_left_out: bool,
     /// Which operations are ordered.
     #[serde(default, skip_serializing_if = "is_default")]
     pub level: Level,
@@ -358,6 +361,11 @@ pub(crate) fn parse_versioned<T: DeserializeOwned>(bytes: &[u8], name: &Path) ->
 }
 
 impl Manifest {
+    /// Whether the user has asked for a trace without inputs. Before format 21 that is assumed of every such trace.
+    pub fn is_order_only(&self) -> bool {
+        !self.environment_recorded && !self.inputs_left_out
+    }
+
     /// Whether this is the trace of an MPI rank with inputs that also has what an order trace has.
     pub fn holds_order(&self) -> bool {
         self.mpi.as_ref().is_some_and(|rank| rank.holds_order)
@@ -383,6 +391,7 @@ impl Manifest {
             host: Host::default(),
             fixed_layout: false,
             environment_recorded: false,
+            inputs_left_out: false,
             level: Level::Sync,
             level_chosen: false,
             syscall_level: SyscallLevel::Never,

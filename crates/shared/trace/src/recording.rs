@@ -306,6 +306,13 @@ impl Recording {
         self.processes().any(|process| matches!(process.end, End::Stopped { reason, .. } if reason != stop::CLOSED))
     }
 
+    /// Whether relive has broken the recording off. A limit of the user's is no such case, nor a recorder that was killed.
+    pub fn is_broken_off(&self) -> bool {
+        let is_own = |reason| !matches!(reason, stop::CLOSED | stop::LIMIT | stop::NO_LAUNCHER);
+        self.processes().any(|process| matches!(process.end, End::Stopped { reason, .. } if is_own(reason)))
+            || self.manifest.files.iter().any(|file| self.process(file.process).is_none())
+    }
+
     /// A 128-bit hash of the recorded order of events, which identifies the recording.
     pub fn digest(&self) -> u128 {
         let mut hash = XxHash3_128::new();

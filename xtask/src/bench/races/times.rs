@@ -278,7 +278,7 @@ impl Bench<'_> {
     }
 
     fn record_command(&self, program: &Path) -> Command {
-        let mut command = self.paths.relive(&["record", "-q", "--environment", "-o"]);
+        let mut command = self.paths.relive(&["record", "-q", "--require-inputs", "-o"]);
         command.arg(self.paths.trace()).arg("--").arg(program);
         command
     }

@@ -2,7 +2,7 @@
 
 use super::report::PASSING;
 use crate::message;
-use crate::mpi::replay::JobReplayOptions;
+use crate::mpi::replay::{JobReplay, JobReplayOptions};
 use crate::timeline::ranks::Ranks;
 use anyhow::Result;
 use relive_hunt::Catch;
@@ -10,6 +10,7 @@ use relive_hunt::choices::{Decision, decide};
 use relive_hunt::report::Verdict;
 use relive_json::hunt::why::{self, ChoiceKind, Details, MpiCall, Why};
 use relive_mpi::JobTrace;
+use relive_session::replay::Allow;
 use relive_timeline::frame_json;
 use relive_timeline::messages::{Choice, Chosen, Messages};
 use std::fs;
@@ -17,8 +18,10 @@ use std::path::Path;
 use std::time::Instant;
 
 fn messages_of(trace: &Path) -> Result<Messages> {
-    let how = JobReplayOptions { quiet: true, ..JobReplayOptions::default() };
-    Ranks::new(JobTrace::open(&fs::canonicalize(trace)?)?, how).messages()
+    let folder = fs::canonicalize(trace)?;
+    // If the inputs could not be recorded, a replay is one more of the runs that the user has asked for.
+    let allow = Allow { run_again: !JobTrace::open(&folder)?.has_inputs(), ..Allow::default() };
+    Ranks { job: JobReplay::open(&folder, JobReplayOptions { allow, quiet: true, verbose: false })? }.messages()
 }
 
 fn call_json(messages: &Messages, index: usize) -> MpiCall {

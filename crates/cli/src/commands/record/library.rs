@@ -55,7 +55,7 @@ pub(super) fn run(options: &RecordArgs) -> Result<u8> {
 
 fn check(options: &RecordArgs) -> Result<()> {
     let flags = [
-        (options.environment, "--require-inputs"),
+        (options.require_inputs, "--require-inputs"),
         (options.messages, "--messages"),
         (options.cpu.is_some(), "--cpu"),
         (options.learn, "--learn"),

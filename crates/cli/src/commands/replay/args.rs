@@ -1,6 +1,6 @@
 //! The flags of `relive replay`.
 
-use crate::flags::{OtherData, size};
+use crate::flags::{Permissions, size};
 use crate::mpi::replay::JobReplayOptions;
 use clap::Args;
 use relive_processes::launch::gdb::Debugger;
@@ -10,9 +10,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// Arguments of `relive replay`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "The exit status is the recorded one; 128+S if signal S ended the recording; 125 if the \
-replay diverged from the recording.")]
+replay diverged from the recording, or if relive had broken the recording off.")]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct ReplayArgs {
     /// The trace: a folder, a packed trace, or a name in the trace folder [default: the latest]
@@ -37,8 +37,8 @@ pub(crate) struct ReplayArgs {
     pub(crate) before_exec: bool,
     /// For an MPI job, replay only these ranks, such as 2 or 0,3, without an MPI launcher
     ///
-    /// If the job was recorded without --messages, relive first replays the whole job once to derive a self-contained
-    /// trace of the rank, and keeps that trace. Under an MPI launcher, relive only derives the trace.
+    /// If the trace lacks large messages or the inputs of the rank, relive first replays the whole job once, and keeps
+    /// what the rank needs. Under an MPI launcher, relive does only that.
     #[arg(long, value_name = "N", value_delimiter = ',')]
     pub(crate) rank: Vec<u32>,
     /// For a trace recorded with --part, replay only this part; start the other parts separately
@@ -48,8 +48,8 @@ pub(crate) struct ReplayArgs {
     ///
     /// The default is the duration of the recording (at most a minute) plus 2s, or plus 30s with --part. A replay that
     /// is using the CPU gets about ten times as long.
-    #[arg(long = "idle-timeout", alias = "stall-timeout", value_name = "TIME", value_parser = crate::flags::time)]
-    pub(crate) stall_timeout: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = crate::flags::time)]
+    pub(crate) idle_timeout: Option<Duration>,
     /// The folder in which the ranks of a replay exchange their status; the relive process that starts the MPI launcher
     /// passes it to the ranks
     #[arg(long, hide = true)]
@@ -64,7 +64,7 @@ pub(crate) struct ReplayArgs {
     #[arg(long, group = "debugger")]
     pub(crate) gdb: bool,
     /// Run the replay under lldb; version 21 goes backwards with `process continue -R`
-    #[arg(long, group = "debugger", conflicts_with_all = ["serve", "repeat", "dbi", "serial", "ptrace", "at_race", "gdb_command", "gdb_batch"])]
+    #[arg(long, group = "debugger", conflicts_with_all = ["serve", "repeat", "dbi", "one_at_a_time", "ptrace", "at_race", "gdb_command", "gdb_batch"])]
     pub(crate) lldb: bool,
     /// Let gdb trace the process itself: forwards only, but it can follow forks and stop inside the dynamic loader
     #[arg(long, requires = "gdb")]
@@ -73,7 +73,7 @@ pub(crate) struct ReplayArgs {
     ///
     /// Connect with `target extended-remote`. The replay can also run backwards. Only its owner can use the socket
     /// or the port. A port is PORT, :PORT or localhost:PORT, and 0 chooses a free one.
-    #[arg(long, value_name = "SOCKET-OR-PORT", conflicts_with_all = ["gdb", "repeat", "dbi", "serial"])]
+    #[arg(long, value_name = "SOCKET-OR-PORT", conflicts_with_all = ["gdb", "repeat", "dbi", "one_at_a_time"])]
     pub(crate) serve: Option<PathBuf>,
     /// Let every user of the machine connect to the port of --serve, and thus run code as you
     #[arg(long, requires = "serve")]
@@ -103,15 +103,18 @@ pub(crate) struct ReplayArgs {
     #[arg(long)]
     pub(crate) allow_processor: bool,
     #[command(flatten)]
-    pub(crate) other_data: OtherData,
+    pub(crate) permissions: Permissions,
+    /// The user has recorded the trace without inputs, which stands for `--run-again`.
+    #[arg(skip)]
+    pub(crate) is_real_by_choice: bool,
     /// Run all of the program's code through the binary translator, as `relive races` does, but without instrumentation
     #[arg(long, conflicts_with = "gdb")]
     pub(crate) dbi: bool,
     /// Run one thread of each process at a time, and switch threads at the same instructions in every replay
     ///
     /// If the trace has several processes, the positions repeat only with --process.
-    #[arg(long = "one-at-a-time", alias = "serial", conflicts_with_all = ["gdb", "at_race"])]
-    pub(crate) serial: bool,
+    #[arg(long, conflicts_with_all = ["gdb", "at_race"])]
+    pub(crate) one_at_a_time: bool,
     /// First try orders of the racing accesses until the whole trace replays, and store that solution with the trace
     ///
     /// Use it when a parallel recording diverges. From then on all commands use the solution by themselves.
@@ -141,7 +144,7 @@ impl ReplayArgs {
 
     /// The differences from the recording that the user accepts.
     pub(crate) fn allow(&self) -> Allow {
-        Allow { rebuilt: self.allow_rebuilt, processor: self.allow_processor, other_data: self.other_data.is_allowed }
+        Allow { rebuilt: self.allow_rebuilt, ..self.permissions.allow(self.allow_processor) }
     }
 
     /// The options for running gdb.

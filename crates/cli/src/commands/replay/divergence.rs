@@ -6,7 +6,7 @@
 use super::args::ReplayArgs;
 use crate::{detector, embedded, message, output};
 use relive_control_block::level::DivergedPrograms;
-use relive_mpi::has_started_launcher;
+use relive_mpi::{JobTrace, has_started_launcher};
 use relive_session::replay::Replayer;
 use relive_session::replay::divergence::{Remedy, Report, has_parallel_threads};
 use relive_trace::job::is_job;
@@ -28,7 +28,8 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
     message::say(format_args!("replay {folder} diverged: {rank}{headline}"));
     let advises_hunt = report.remedy == Remedy::RecordSerial && manifest.mpi.is_none() && !options.allow_rebuilt;
     let races = races_command(replayer, report, options);
-    let further_lines = usize::from(advises_hunt) + usize::from(races.is_some());
+    let again = run_again_command(replayer, options);
+    let further_lines = usize::from(advises_hunt) + usize::from(races.is_some()) + usize::from(again.is_some());
     details_within(DETAILS_MAX - further_lines, &report.thread_lines, options);
     if replayer.lacks_loader_cache() {
         return message::say(format_args!(
@@ -52,6 +53,9 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
     message::say(format_args!("likely cause: {}{}", race.as_ref().unwrap_or(&report.likely), report.timeouts));
     if let Some(command) = races {
         message::say(format_args!("to find the data race at which this replay may have gone astray: {command}"));
+    }
+    if let Some(command) = again {
+        message::say(format_args!("to try the real MPI library, on which the job writes its files again: {command}"));
     }
     // The recorded failure may never happen again.
     if report.remedy == Remedy::RecordSerial
@@ -88,6 +92,22 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
     }
 }
 
+/// The command that runs the job of a rank again, if that may get past the divergence. A data race can spoil a replay from
+/// the inputs, which repeats the waits of threads, and yet not one on the real library.
+fn run_again_command(replayer: &Replayer, options: &ReplayArgs) -> Option<String> {
+    let recording = replayer.recording();
+    let is_recorded_rank = recording.manifest.mpi.as_ref().is_some_and(|rank| !rank.derived);
+    if !is_recorded_rank
+        || !recording.manifest.holds_order()
+        || options.permissions.run_again
+        || !has_parallel_threads(recording)
+    {
+        return None;
+    }
+    let job = JobTrace::open(replayer.folder().parent()?).ok()?;
+    job.obstacle_to_running_again().is_none().then(|| replay_command(job.folder(), &["--run-again"], options))
+}
+
 /// The command that looks for races in the trace, if one of those could have caused the divergence.
 fn races_command(replayer: &Replayer, report: &Report, options: &ReplayArgs) -> Option<String> {
     let (recording, folder) = (replayer.recording(), replayer.folder());
@@ -99,8 +119,9 @@ fn races_command(replayer: &Replayer, report: &Report, options: &ReplayArgs) -> 
         None if may_race && manifest.environment_recorded => Vec::new(),
         Some(rank) if may_race => {
             // An order trace is analysed through a replay of the whole job, which would diverge again.
-            let unchecked = (!manifest.environment_recorded).then(|| "--allow-other-data".to_owned());
-            unchecked.into_iter().chain(["--rank".to_owned(), rank.rank.to_string()]).collect()
+            let unchecked: &[&str] =
+                if manifest.environment_recorded { &[] } else { &["--run-again", "--allow-other-data"] };
+            unchecked.iter().map(|&flag| flag.to_owned()).chain(["--rank".to_owned(), rank.rank.to_string()]).collect()
         }
         _ => return None,
     };
@@ -133,7 +154,11 @@ fn details_within(most: usize, lines: &[String], options: &ReplayArgs) {
 
 /// A command that replays the trace in `folder` with the further `flags`.
 pub(super) fn replay_command(folder: &Path, flags: &[&str], options: &ReplayArgs) -> String {
-    let allowed = [(options.allow_rebuilt, "--allow-rebuilt"), (options.allow_processor, "--allow-processor")];
+    let allowed = [
+        (options.allow_rebuilt, "--allow-rebuilt"),
+        (options.allow_processor, "--allow-processor"),
+        (options.permissions.run_again && !options.is_real_by_choice, "--run-again"),
+    ];
     let allowed = allowed.into_iter().filter_map(|(is_given, flag)| is_given.then_some(flag));
     let words = ["relive", "replay"].into_iter().chain(flags.iter().copied()).chain(allowed).map(OsStr::new);
     output::command(words.chain([folder.as_os_str()]))
@@ -159,7 +184,11 @@ fn advice(remedy: Remedy, folder: &Path, manifest: &Manifest, options: &ReplayAr
         }
         Remedy::AllowOtherData => {
             // The rank of an order trace replays only with its job, whose folder holds `folder`.
-            let job = if manifest.environment_recorded { folder } else { folder.parent().unwrap_or(folder) };
+            let job = if manifest.environment_recorded || manifest.mpi.is_none() {
+                folder
+            } else {
+                folder.parent().unwrap_or(folder)
+            };
             ("replay without this check", replay_command(job, &["--allow-other-data"], options))
         }
         Remedy::ReplayAllProcesses => ("replay all processes", replay_command(folder, &[], options)),

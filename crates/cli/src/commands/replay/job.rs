@@ -4,10 +4,7 @@ use super::args::ReplayArgs;
 use super::{changed_files, job_debugging, program, rank};
 use crate::exit::{self, OWN_FAILURE};
 use crate::mpi::from_inputs::FromInputs;
-use crate::mpi::replay::{
-    JobReplayOptions, Product, can_run_as_recorded, derive, launcher, needs_library, replay_job, self_contained,
-    try_inputs,
-};
+use crate::mpi::replay::{JobReplay, Kind, Product};
 use crate::mpi::{job_may_have_hung, reported_once};
 use crate::timeline::blocked;
 use crate::{embedded, message, output};
@@ -16,7 +13,7 @@ use relive_dump::describe::first_failure;
 use relive_mpi::files::UsedFiles;
 use relive_mpi::{Board, JobTrace, Member, Output, Spool, derived_folder};
 use relive_processes::launch::supervise::Outcome;
-use relive_session::replay::{Ending, RankOptions, Replayer};
+use relive_session::replay::{Allow, Ending, RankOptions, Replayer};
 use relive_store::event_log::EventLogs;
 use relive_trace::layout::fatal::is_crash_signal;
 use rustix::process::{Signal, set_parent_process_death_signal};
@@ -28,11 +25,6 @@ use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::path::Path;
 
-/// Why a job runs again although its trace has the inputs.
-const FOR_OUTPUTS: &str = ", because files that it wrote are missing or changed";
-const AFTER_DIVERGENCE: &str = ", because its threads do not replay from the inputs";
-const WITHOUT_SPOOL: &str = ", because their hosts share no folder";
-
 /// Replays the job in `folder`, or one rank of it if an MPI launcher started this process.
 pub(super) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
     if let (Some(rank), Some(board)) = (options.as_rank, &options.board) {
@@ -42,82 +34,66 @@ pub(super) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
     }
     if let Some(member) = Member::from_environment().or_else(|| options.board.is_some().then(Member::singleton)) {
         let opened = check(options, true).and_then(|()| {
-            let trace = JobTrace::open(folder)?;
-            trace.check_size(&member)?;
-            options.rank.iter().try_for_each(|&rank| trace.rank_folder(rank).map(drop))?;
-            Ok(trace)
+            let job = JobReplay::open(folder, options.for_job())?;
+            job.trace.check_size(&member)?;
+            options.rank.iter().try_for_each(|&rank| job.trace.rank_folder(rank).map(drop))?;
+            job.check_consent()?;
+            Ok(job)
         });
         return under_launcher(&reported_once(&member, opened, || false)?, &member, options);
     }
-    let trace = JobTrace::open(folder)?;
-    let how = options.for_job();
+    let job = JobReplay::open(folder, options.for_job())?;
     if let [rank] = options.rank[..] {
-        return program::of_folder(&sparing_commands(options, || self_contained(&trace, rank, how))?, options);
+        return program::of_folder(&sparing_commands(options, || job.self_contained(rank))?, options);
     }
     check(options, false)?;
     if options.gdb {
-        return job_debugging::run(trace, options);
+        return job_debugging::run(job, options);
     }
     if options.rank.is_empty() {
-        return whole(&trace, options);
+        return whole(&job, options);
     }
     let (mut wanted, mut seen) = (options.rank.clone(), BTreeSet::new());
-    wanted.iter().try_for_each(|&rank| trace.rank_folder(rank).map(drop))?;
+    wanted.iter().try_for_each(|&rank| job.trace.rank_folder(rank).map(drop))?;
     wanted.retain(|&rank| seen.insert(rank));
-    try_inputs(&trace, how)?;
-    if !needs_library(&trace, how.allow) {
-        return from_inputs(&trace, &wanted, false, options);
+    if job.kind == Kind::FromInputs {
+        return from_inputs(&job, &wanted, options);
     }
-    derive(&trace, &wanted, how)?;
-    replay_ranks_separately(&trace, wanted.into_iter(), options)
+    job.derive(&wanted)?;
+    replay_ranks_separately(&job, wanted.into_iter(), options)
 }
 
-/// Replays all ranks: from their inputs, unless something speaks for the real library.
-fn whole(trace: &JobTrace, options: &ReplayArgs) -> Result<u8> {
-    let how = options.for_job();
+/// Replays all ranks, and says where they wait if the job has hung.
+fn whole(job: &JobReplay, options: &ReplayArgs) -> Result<u8> {
+    let JobReplay { trace, how, .. } = job;
     let reports_deadlock = job_may_have_hung(trace) && !how.quiet && options.repeat.is_none();
     if !trace.has_inputs() {
         let logs = reports_deadlock.then(|| EventLogs::create(trace.folder()).ok()).flatten();
-        let status = around_launcher(trace, "", logs.as_ref(), options)?;
+        let status = around_launcher(job, logs.as_ref(), options)?;
         logs.inspect(|logs| blocked::report_job(trace.folder(), how.allow, logs));
         return Ok(status);
     }
-    let status = if needs_library(trace, how.allow) {
-        around_launcher(trace, if how.allow.rebuilt { "" } else { AFTER_DIVERGENCE }, None, options)?
-    } else if launcher(trace).is_ok() && lacks_only_outputs(trace, None) {
-        around_launcher(trace, FOR_OUTPUTS, None, options)?
+    let status = if job.kind == Kind::FromInputs {
+        from_inputs(job, &(0..trace.size()).collect::<Vec<_>>(), options)?
     } else {
-        let has_fallback = trace.has_thread_pools() && can_run_as_recorded(trace);
-        match from_inputs(trace, &(0..trace.size()).collect::<Vec<_>>(), has_fallback, options) {
-            Err(error) if has_fallback && exit::of_error(&error) == OWN_FAILURE => {
-                around_launcher(trace, AFTER_DIVERGENCE, None, options).inspect(|_| trace.refute_inputs())?
-            }
-            Ok(status) if !trace.has_unordered_teams() => {
-                trace.note_inputs_tried();
-                status
-            }
-            replayed => replayed?,
-        }
+        around_launcher(job, None, options)?
     };
     if reports_deadlock && status == trace.exit_status() && !how.allow.rebuilt {
-        blocked::replay_and_report(trace.folder(), how.allow);
+        blocked::replay_and_report(trace.folder(), Allow { run_again: false, ..how.allow });
     }
     Ok(status)
 }
 
-/// Replays the job on the real library. `why` is as for [`announce`].
-fn around_launcher(trace: &JobTrace, why: &str, logs: Option<&EventLogs>, options: &ReplayArgs) -> Result<u8> {
-    let how = options.for_job();
-    launcher(trace)?;
-    announce(trace, why, how);
+/// Replays the job on the real library.
+fn around_launcher(job: &JobReplay, logs: Option<&EventLogs>, options: &ReplayArgs) -> Result<u8> {
     for number in 0..options.repeat.unwrap_or(1) {
-        let output = if how.quiet || number > 0 { Output::Hidden } else { Output::Shown };
-        let replay = || replay_job(trace, logs.map_or(Product::Nothing, Product::EventLogs), how, output);
+        let output = if options.quiet || number > 0 { Output::Hidden } else { Output::Shown };
+        let replay = || job.on_library(logs.map_or(Product::Nothing, Product::EventLogs), output);
         let is_last = options.repeat.is_none_or(|count| number + 1 == count);
-        if is_last { replay()? } else { UsedFiles::of(trace, None).without_new_outputs(replay)? }
+        if is_last { replay()? } else { UsedFiles::of(&job.trace, None).without_new_outputs(replay)? }
     }
     report_repetitions(options);
-    Ok(trace.exit_status())
+    Ok(job.trace.exit_status())
 }
 
 fn report_repetitions(options: &ReplayArgs) {
@@ -128,19 +104,15 @@ fn report_repetitions(options: &ReplayArgs) {
     }
 }
 
-/// Whether only a replay on the real library can bring back files that the job wrote. `own` is as for [`UsedFiles::of`].
-fn lacks_only_outputs(trace: &JobTrace, own: Option<u32>) -> bool {
-    trace.can_run_again() && UsedFiles::of(trace, own).lacks_only_outputs() && trace.has_same_programs()
-}
-
 /// Replays the `wanted` ranks from their recorded inputs.
-fn from_inputs(trace: &JobTrace, wanted: &[u32], has_fallback: bool, options: &ReplayArgs) -> Result<u8> {
+fn from_inputs(job: &JobReplay, wanted: &[u32], options: &ReplayArgs) -> Result<u8> {
+    let trace = &job.trace;
     if !trace.holds_order() && trace.is_self_contained() {
-        return replay_ranks_separately(trace, wanted.iter().copied(), options);
+        return replay_ranks_separately(job, wanted.iter().copied(), options);
     }
     for number in 0..options.repeat.unwrap_or(1) {
         let output = if options.quiet || number > 0 { Output::Hidden } else { Output::Shown };
-        FromInputs { trace, wanted, product: Product::Nothing, how: options.for_job(), output, has_fallback }.run()?;
+        FromInputs { trace, wanted, product: Product::Nothing, how: job.how, output }.run()?;
     }
     if !options.quiet && options.rank.is_empty() {
         conclude_from_inputs(trace);
@@ -180,7 +152,7 @@ fn check(options: &ReplayArgs, is_rank: bool) -> Result<()> {
         (options.at_race.is_some(), "--gdb --at-race"),
         (options.serve.is_some(), "--serve"),
         (options.dbi, "--dbi"),
-        (options.serial, "--one-at-a-time"),
+        (options.one_at_a_time, "--one-at-a-time"),
         (options.process.is_some(), "--process"),
     ];
     if let Some((_, flag)) = of_one_rank.into_iter().find(|(is_given, _)| *is_given) {
@@ -190,16 +162,6 @@ fn check(options: &ReplayArgs, is_rank: bool) -> Result<()> {
         bail!("replay the job: --repeat does not work under a launcher; start the launcher several times");
     }
     Ok(())
-}
-
-/// `why` is empty, or a clause with its comma.
-fn announce(trace: &JobTrace, why: &str, how: JobReplayOptions) {
-    if !how.quiet {
-        let ranks = output::counted(trace.size().into(), "rank");
-        message::say(format_args!(
-            "replaying {ranks} on the real MPI library{why}: the job reads and writes its files again"
-        ));
-    }
 }
 
 /// Reports how a failed job ended, and whether the replay has repeated that.
@@ -220,48 +182,40 @@ fn concludes(trace: &JobTrace, member: &Member, options: &ReplayArgs) -> bool {
 }
 
 /// Replays self-contained ranks one after the other.
-fn replay_ranks_separately(trace: &JobTrace, ranks: impl Iterator<Item = u32>, options: &ReplayArgs) -> Result<u8> {
+fn replay_ranks_separately(job: &JobReplay, ranks: impl Iterator<Item = u32>, options: &ReplayArgs) -> Result<u8> {
     for rank in ranks {
-        let (status, is_faithful) =
-            program::replay_and_check(&self_contained(trace, rank, options.for_job())?, options)?;
+        let (status, is_faithful) = program::replay_and_check(&job.self_contained(rank)?, options)?;
         if !is_faithful {
             return Ok(status);
         }
     }
-    Ok(trace.exit_status())
+    Ok(job.trace.exit_status())
 }
 
-/// Replays one rank under an MPI launcher. With `--board`, the outer relive has already announced the job.
-fn under_launcher(trace: &JobTrace, member: &Member, options: &ReplayArgs) -> Result<u8> {
+/// Replays one rank under an MPI launcher.
+fn under_launcher(job: &JobReplay, member: &Member, options: &ReplayArgs) -> Result<u8> {
+    let trace = &job.trace;
     if !trace.holds_order() && trace.is_self_contained() {
-        return replay_ranks_separately(trace, member.rank..member.rank.saturating_add(1), options);
+        return replay_ranks_separately(job, member.rank..member.rank.saturating_add(1), options);
     }
     let board = match &options.board {
         Some(folder) => Board::at(folder.clone(), trace.size()),
         None => Board::named(trace, &member.board_name(), &embedded::cache_folder()?),
     };
-    let is_rebuilt = options.allow_rebuilt && trace.can_run_again();
-    if !trace.has_inputs() || options.board.is_some() || is_rebuilt {
-        return on_library(trace, member, &board, "", options);
-    }
-    if trace.are_inputs_refuted() && trace.can_run_again() {
-        return on_library(trace, member, &board, AFTER_DIVERGENCE, options);
-    }
-    if options.rank.is_empty() && lacks_only_outputs(trace, Some(member.rank)) {
-        return on_library(trace, member, &board, FOR_OUTPUTS, options);
+    if job.kind == Kind::OnLibrary {
+        return on_library(job, member, &board, options);
     }
     let has_gaps = (0..trace.size()).any(|rank| trace.has_gaps(rank));
     // A rank of a job that failed must not exit before the others have ended.
     let needs_others = has_gaps || trace.has_failed();
     let sees_others = needs_others && board.is_shared_by_all(member.rank);
     if has_gaps && !sees_others {
-        if trace.can_run_again() && options.rank.is_empty() {
-            return on_library(trace, member, &board, WITHOUT_SPOOL, options);
-        }
         board.remove();
+        let can_run_again = trace.obstacle_to_running_again().is_none();
+        let other_way = if can_run_again { ", or add --run-again, which writes the job's files again" } else { "" };
         bail!(
             "replay {}: its ranks get their large messages from each other, but their hosts share no folder; run \
-             `relive replay` on one host, without a launcher",
+             `relive replay` on one host, without a launcher{other_way}",
             trace.folder().display()
         );
     }
@@ -283,10 +237,12 @@ fn under_launcher(trace: &JobTrace, member: &Member, options: &ReplayArgs) -> Re
 }
 
 /// Replays one rank on the real library.
-fn on_library(trace: &JobTrace, member: &Member, board: &Board, why: &str, options: &ReplayArgs) -> Result<u8> {
-    let how =
-        JobReplayOptions { quiet: options.quiet || options.board.is_some() || member.rank != 0, ..options.for_job() };
-    announce(trace, why, how);
+fn on_library(job: &JobReplay, member: &Member, board: &Board, options: &ReplayArgs) -> Result<u8> {
+    let JobReplay { trace, how, .. } = job;
+    // With `--board`, the outer relive has already announced the job.
+    if member.rank == 0 && options.board.is_none() {
+        job.announce();
+    }
     let folder = trace.rank_folder(member.rank)?;
     let rank = RankOptions {
         trace,
@@ -301,7 +257,11 @@ fn on_library(trace: &JobTrace, member: &Member, board: &Board, why: &str, optio
         if let Some(folder) = &options.event_logs {
             replayer.log_events(&EventLogs::at(folder.clone()));
         }
+        let is_broken_off = replayer.recording().is_broken_off() && options.event_logs.is_none() && !rank.derives;
         Ok(replayer.run_rank(&rank, |ending| match ending {
+            Ending::AsRecorded(_) | Ending::RecordingEnds(_) if is_broken_off && board.fail(member.rank) => {
+                program::report_recording_end(&replayer, None);
+            }
             Ending::Diverged(report) if board.fail(member.rank) => {
                 changed_files::report(&replayer, report, &changed, options);
                 advise_inputs(trace);
@@ -314,7 +274,7 @@ fn on_library(trace: &JobTrace, member: &Member, board: &Board, why: &str, optio
     });
     match replayed {
         Err(error) if board.fail(member.rank) => Err(error),
-        Ok(Ending::AsRecorded(_) | Ending::RecordingEnds(_)) => {
+        Ok(Ending::AsRecorded(_) | Ending::RecordingEnds(_)) if board.failed_rank() != Some(member.rank) => {
             if options.board.is_none() {
                 board.remove_if_done();
             }
@@ -333,16 +293,8 @@ fn on_library(trace: &JobTrace, member: &Member, board: &Board, why: &str, optio
 
 /// Names the command that replays the job whatever its files are, if the trace has the inputs.
 fn advise_inputs(trace: &JobTrace) {
-    const LISTED_MAX: u32 = 8;
-    if !trace.has_inputs() {
-        return;
+    if trace.has_inputs() {
+        let folder = output::word(trace.folder().as_os_str());
+        message::say(format_args!("to replay the recorded program and inputs, without files: relive replay {folder}"));
     }
-    let ranks = match trace.size() {
-        size @ ..=LISTED_MAX => (0..size).map(|rank| rank.to_string()).collect::<Vec<_>>().join(","),
-        size => format!("$(seq -s, 0 {})", size - 1),
-    };
-    let folder = output::word(trace.folder().as_os_str());
-    message::say(format_args!(
-        "to replay the recorded program and inputs, without files: relive replay --rank {ranks} {folder}"
-    ));
 }

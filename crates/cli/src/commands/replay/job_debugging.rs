@@ -3,12 +3,12 @@
 use super::args::ReplayArgs;
 use super::debugging::report_note;
 use crate::exit::OWN_FAILURE;
+use crate::mpi::replay::JobReplay;
 use crate::timeline::ranks::Ranks;
 use crate::{message, output};
 use anyhow::{Result, anyhow};
 use relive_checkpoints::note::Note;
 use relive_gdb::server::job::{JobServer, Traces};
-use relive_mpi::JobTrace;
 use relive_session::replay::Replayer;
 use relive_timeline::messages::{Buffers, Order};
 use std::cell::Cell;
@@ -47,9 +47,9 @@ impl Traces for Debugged<'_> {
     }
 }
 
-pub(super) fn run(trace: JobTrace, options: &ReplayArgs) -> Result<u8> {
-    let size = trace.size();
-    let failed = trace.failed_first().map_or(0, |(rank, _)| rank);
+pub(super) fn run(job: JobReplay, options: &ReplayArgs) -> Result<u8> {
+    let size = job.trace.size();
+    let failed = job.trace.failed_first().map_or(0, |(rank, _)| rank);
     let mut started = match options.rank[..] {
         [] if size <= SMALL_JOB => (0..size).collect(),
         [] => vec![failed],
@@ -62,7 +62,7 @@ pub(super) fn run(trace: JobTrace, options: &ReplayArgs) -> Result<u8> {
     if !options.gdb_batch {
         rustix::stdio::dup2_stdin(File::open("/dev/null")?)?;
     }
-    let debugged = Debugged { ranks: Ranks::new(trace, options.for_job()), options, has_diverged: Cell::new(false) };
+    let debugged = Debugged { ranks: Ranks { job }, options, has_diverged: Cell::new(false) };
     let messages = &debugged.ranks.messages_for_debugging(&started)?;
     let order = &Order::of(messages, failed).map_err(|cycle| {
         anyhow!("debug the job: {cycle}; remove the folders rank-*/alone, so that they are derived together")

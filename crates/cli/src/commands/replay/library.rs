@@ -23,13 +23,14 @@ pub(super) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
         trace: &trace,
         parts,
         runtime: &runtime,
-        stall_timeout: options.stall_timeout,
-        allows_other_data: options.allow().other_data,
+        idle_timeout: options.idle_timeout,
+        allows_other_data: options.permissions.other_data,
+        checks_output: !options.permissions.other_data && !options.allow_rebuilt,
     };
+    message::say(
+        "replaying at the library level: files, sockets and all else that the program does not declare are real",
+    );
     if !options.quiet {
-        message::say(
-            "replaying at the library level: files, sockets and all else that the program does not declare are real",
-        );
         let records = trace.of_kind(Kind::Processor).flat_map(|tape| rpc::decode(&tape.records));
         missing::warn_of_unrecorded(records.filter(|record| matches!(record, Ok(Record::Unrecorded(_)))).count() as u64);
     }
@@ -51,7 +52,7 @@ fn check(folder: &Path, options: &ReplayArgs) -> Result<()> {
         (!options.rank.is_empty(), "--rank"),
         (options.lldb, "--lldb"),
         (options.dbi, "--dbi"),
-        (options.serial, "--serial"),
+        (options.one_at_a_time, "--one-at-a-time"),
         (options.at_race.is_some(), "--at-race"),
         (options.serve.is_some(), "--serve"),
         (options.process.is_some() && !options.gdb, "--process without --gdb"),
@@ -80,6 +81,10 @@ fn repeat(replay: &Replay<'_>, options: &ReplayArgs) -> Result<u8> {
             Verdict::Interrupted(signal) => return Ok(128 + signal as u8),
             Verdict::Diverged(divergence) => {
                 report(replay.trace.folder(), &divergence, options);
+                return Ok(OWN_FAILURE);
+            }
+            Verdict::RecordingEnds(_) if let Some(why) = replay.parts.iter().find_map(|part| part.stopped.as_ref()) => {
+                message::say(format_args!("the recording ends here: {why}"));
                 return Ok(OWN_FAILURE);
             }
             Verdict::RecordingEnds(why) if !is_hidden => message::say(format_args!("the recording ends here: {why}")),
@@ -118,6 +123,11 @@ fn report(folder: &Path, found: &Divergence, options: &ReplayArgs) {
         return;
     }
     let part = options.part.as_ref().map(|part| format!("--part={part}"));
-    let flags: Vec<&str> = ["--gdb"].into_iter().chain(part.as_deref()).collect();
-    message::say(format_args!("to look at it in gdb: {}", divergence::replay_command(folder, &flags, options)));
+    let (purpose, flag) = if found.is_of_output {
+        ("replay without this check", "--allow-other-data")
+    } else {
+        ("look at it in gdb", "--gdb")
+    };
+    let flags: Vec<&str> = [flag].into_iter().chain(part.as_deref()).collect();
+    message::say(format_args!("to {purpose}: {}", divergence::replay_command(folder, &flags, options)));
 }

@@ -48,6 +48,8 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
             folder.display()
         );
     }
+    replayer.check_consent()?;
+    let has_inputs = manifest.environment_recorded;
     report_unused_solution(&replayer, options);
     let replayer = if options.ptrace { replayer.without_schedules() } else { replayer };
     // A race is named by the numbers of its events.
@@ -69,7 +71,10 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
     };
     let replayer = if options.quiet { replayer } else { replayer.showing_progress(message::status) };
     let replayer = if options.dbi { replayer.translated() } else { replayer };
-    let replayer = if options.serial { replayer.driven()? } else { replayer };
+    let replayer = if options.one_at_a_time { replayer.driven()? } else { replayer };
+    if !has_inputs && options.at_race.is_none() && options.serve.is_none() {
+        message::say(message::RUNS_AGAIN);
+    }
     if let Some(name) = &options.at_race {
         return Ok((at_race(replayer, name, options)?, true));
     }
@@ -167,14 +172,6 @@ fn replay_once(replayer: &Replayer, options: &ReplayArgs, output: Option<&mut Ta
             message::say(format_args!("the replay {how} diverged: {}", report.headline));
             divergence::details(thread_lines, options);
             message::say("retrying in strict timestamp order");
-        } else if !options.quiet && !replayer.recording().manifest.environment_recorded {
-            // Without recorded inputs the retry is visible, so it needs an explanation.
-            message::say("starting the program again in a stricter order; its output so far is repeated");
-        }
-        if let Some(tap) = output.as_mut()
-            && !replayer.recording().manifest.environment_recorded
-        {
-            tap.restart();
         }
         replayed = replayer.run_again(&rule, &replayed, output.as_deref_mut().map(as_writer))?;
     }
@@ -199,7 +196,7 @@ fn replay_once(replayer: &Replayer, options: &ReplayArgs, output: Option<&mut Ta
     match replayed.nonfatal {
         Some(passed) if passed.is_failure && matches_recording(&replayed.ending) => {
             report_ending(replayer, &replayed.ending, options);
-            let headline = went_on(&passed);
+            let headline = went_on(&passed) + ", and --allow-other-data accepts that";
             return Ok(Ending::Diverged(Box::new(Report { headline, thread_lines: Vec::new(), ..*passed.report })));
         }
         Some(passed) => {
@@ -241,6 +238,10 @@ fn conclude(replayer: &Replayer, ending: &Ending, options: &ReplayArgs) -> u8 {
     if lost > 0 {
         return OWN_FAILURE;
     }
+    if matches!(ending, Ending::AsRecorded(_)) && replayer.recording().is_broken_off() {
+        report_recording_end(replayer, None);
+        return OWN_FAILURE;
+    }
     // An unfinished trace holds no exit status, so the replay must not report success.
     if status == 0 && replayer.recording().manifest.state == State::Unfinished {
         if options.quiet || !matches!(ending, Ending::RecordingEnds(_)) {
@@ -270,6 +271,10 @@ pub(super) fn report_ending(replayer: &Replayer, ending: &Ending, options: &Repl
             report_recording_end(replayer, None);
             let signal = signals::name(*signal);
             message::say(format_args!("the program crashed with {signal} later, which this trace cannot replay"));
+            OWN_FAILURE
+        }
+        Ending::RecordingEnds(outcome) if replayer.recording().is_broken_off() => {
+            report_recording_end(replayer, *outcome);
             OWN_FAILURE
         }
         Ending::RecordingEnds(outcome) => {
@@ -313,8 +318,8 @@ pub(super) fn report_recording_end(replayer: &Replayer, outcome: Option<Outcome>
 
 /// Replays `count` times and compares each output and exit status with those of the first replay.
 fn repeat(replayer: &Replayer, options: &ReplayArgs, count: u32) -> Result<(u8, bool)> {
-    const UNKNOWN: &str = "the cause is unknown, because the trace has no checksums of the output; record again, without \
-                           --order-only";
+    const UNKNOWN: &str =
+        "the cause is unknown, because the trace lacks the inputs; record again, without --order-only";
     let mut first = None;
     for number in 1..=count {
         let mut tap = Tap::new(first.is_none() && !options.quiet);
@@ -354,10 +359,6 @@ struct Tap {
 impl Tap {
     fn new(pass_on: bool) -> Self {
         Self { pass_on, bytes: 0, hash: DefaultHasher::new() }
-    }
-
-    fn restart(&mut self) {
-        *self = Self::new(self.pass_on);
     }
 }
 

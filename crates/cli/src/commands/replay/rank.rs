@@ -45,6 +45,11 @@ fn replay(
         spool.keep().with_context(failed)?;
     }
     Ok(match &ending {
+        // The other ranks go on to their ends, and a report covers what was recorded.
+        Ending::AsRecorded(_) | Ending::RecordingEnds(_) if replayer.recording().is_broken_off() => {
+            program::report_recording_end(&replayer, None);
+            if options.event_logs.is_some() { 0 } else { OWN_FAILURE }
+        }
         // The job's conclusion says how it has ended.
         Ending::AsRecorded(_) | Ending::RecordingEnds(_) if !replayer.recording().ends_early() => 0,
         Ending::RecordingEnds(_) | Ending::AsRecorded(_) => {

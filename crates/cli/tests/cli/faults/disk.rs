@@ -26,8 +26,8 @@ fn expect_unharmed(recorded: &Ended) {
     recorded.expect_clean_report();
 }
 
-/// Checks that the replay gets as far as the recording did.
-fn expect_prefix(trace: &Path, recorded: &Ended, code: i32) {
+/// Checks that the replay gets as far as the recording did, and does not succeed.
+fn expect_prefix(trace: &Path, recorded: &Ended) {
     for _ in 0..2 {
         let replayed = timed::run(&mut timed::replay(trace), LIMIT);
         replayed.expect_clean_report();
@@ -39,7 +39,7 @@ fn expect_prefix(trace: &Path, recorded: &Ended, code: i32) {
             replayed.stderr
         );
         assert!(replayed.text().contains("1000 passed"), "nothing was replayed\n{}", replayed.stderr);
-        let says_so = replayed.code == code && replayed.stderr.contains("the recording ends here");
+        let says_so = replayed.code == timed::TOOL_FAILED && replayed.stderr.contains("the recording ends here");
         assert!(says_so, "exit status {} at the recording's end\n{}", replayed.code, replayed.stderr);
     }
 }
@@ -61,7 +61,7 @@ fn a_full_disk_stops_the_recording_and_not_the_program() {
     );
     let recorded = timed::run(Command::new("unshare").args(["-rm", "sh", "-c", &script]), LIMIT);
     expect_unharmed(&recorded);
-    expect_prefix(&trace, &recorded, 0);
+    expect_prefix(&trace, &recorded);
 }
 
 #[test(full)]
@@ -81,7 +81,7 @@ fn replay_ends_before_a_process_whose_trace_did_not_fit_on_disk() {
     assert_eq!(recorded.code, 0, "the program failed\n{}", recorded.stderr);
     assert!(recorded.stderr.contains("no space left for the trace"), "{}", recorded.stderr);
     assert!(recorded.stderr.contains(", stopped early)"), "{}", recorded.stderr);
-    expect_prefix(&trace, &recorded, timed::TOOL_FAILED);
+    expect_prefix(&trace, &recorded);
 }
 
 #[test(full)]

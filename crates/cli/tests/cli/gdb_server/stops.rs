@@ -158,7 +158,7 @@ fn x87_registers_and_real_time_signals_are_shown() {
 #[test(full)]
 fn a_flag_that_is_set_against_the_timestamps_does_not_hang() {
     let sandbox = recorded("debugger/late_flag.c", "$RELIVE record -q --level sync -o trace ./program");
-    let run = sandbox.relive(["replay", "trace", "--serial"]);
+    let run = sandbox.relive(["replay", "trace", "--one-at-a-time"]);
     assert_eq!(run.status, Some(0), "{run:?}");
     expect(&debug(&sandbox, ["run"])[0], &["exited normally"]);
 }

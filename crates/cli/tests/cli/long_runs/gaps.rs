@@ -31,7 +31,7 @@ fn fill_disk_under(command: &str) {
          touch stop; wait; cp -a disk/t t",
     );
     expect(&site, &format!("unshare -rm sh script {command}"), &["s old, because the disk was full"]).expect_code(0);
-    expect(&site, "relive replay saved", &["1\n", "the recording ends here: the disk was full"]).expect_code(0);
+    expect(&site, "relive replay saved", &["1\n", "the recording ends here: the disk was full"]).expect_code(125);
     expect(&site, "relive replay t", &["first snapshot", "SIGSEGV, as recorded"]).expect_code(139);
 }
 

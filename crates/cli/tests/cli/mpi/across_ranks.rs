@@ -13,7 +13,8 @@ fn found(site: &Site, line: &str) -> Value {
 /// Records the guest, and returns the links of its chain.
 fn links(site: &Site, kind: &str, routes: &str) -> Vec<Value> {
     site.run(&format!("rm -rf T; relive record {kind} -o T -- $MPIRUN -n 3 ./guest {routes}")).expect_code(3);
-    found(site, "relive why --json T")["chains"][0]["links"].as_array().unwrap().clone()
+    let consent = if kind == "--order-only" { "--run-again" } else { "" };
+    found(site, &format!("relive why --json {consent} T"))["chains"][0]["links"].as_array().unwrap().clone()
 }
 
 fn expect_origin(site: &Site, kind: &str, routes: &str) {

@@ -16,7 +16,9 @@ fn at(comment: &str) -> String {
 }
 
 fn why(site: &Site, options: &str, how: &str) -> String {
-    let line = format!("rm -rf T; relive record {options} -o T -- $MPIRUN -n 2 ./guest {how} >out; relive why T");
+    let consent = if options == "--order-only" { "--run-again" } else { "" };
+    let line =
+        format!("rm -rf T; relive record {options} -o T -- $MPIRUN -n 2 ./guest {how} >out; relive why {consent} T");
     site.run(&line).expect_code(FOUND).text()
 }
 

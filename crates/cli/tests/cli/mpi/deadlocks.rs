@@ -17,7 +17,8 @@ fn built(mpi: Mpi, compiler: &str) -> Site {
 /// Records a job until both ranks have printed their dots, and runs `locks` on it.
 fn locks(site: &Site, arguments: &str, code: i32) -> String {
     record_hanging_job(site, &format!("-o T {arguments}"), 2);
-    site.run("relive locks T").expect_code(code).text()
+    let consent = if arguments.contains("--order-only") { "--run-again" } else { "" };
+    site.run(&format!("relive locks {consent} T")).expect_code(code).text()
 }
 
 fn idle_openmp_threads_hide_no_deadlock(mpi: Mpi) {

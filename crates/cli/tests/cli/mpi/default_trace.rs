@@ -1,4 +1,4 @@
-//! Tests the default trace of a job: its inputs, its gaps, and when a replay runs the job again.
+//! Tests the default trace of a job: its inputs, its gaps, and `--run-again`.
 
 use relive_testing::mpi::{Mpi, printed};
 use relive_testing::needs;
@@ -116,34 +116,38 @@ fn threads_with_atomics_stay_parallel_with_one_warning_whose_flag_replays() {
 }
 
 #[test(full)]
-fn after_a_divergence_of_warned_threads_the_job_runs_again_and_prints_once() {
+fn a_divergence_of_parallel_threads_suggests_to_run_the_job_again() {
     let site = Mpi::Open.site();
     site.run("cp \"$GUESTS\"/mpi/needs_library.c n.c && $MPICC -s -pthread -o guest n.c").expect_code(0);
-    let recorded = site.run("relive record -o T -- $MPIRUN -n 2 ./guest").expect_code(0);
-    let replayed = site.run("relive replay T").expect_code(0);
+    site.run("relive record -o T -- $MPIRUN -n 2 ./guest").expect_code(0);
+    let diverged = site.run("relive replay T").expect_code(TOOL_FAILED);
+    let advice = diverged.stderr.lines().find_map(|line| line.split_once("its files again: ")).expect("advice").1;
+    let replayed = site.run(advice).expect_code(0);
     expect_message(&replayed, &[ON_LIBRARY]);
-    assert_eq!([recorded.text(), replayed.text()], ["begins\nends\n"; 2]);
+    assert_eq!(replayed.text(), "begins\nends\n");
+    // That success changes nothing for a replay without the flag.
+    assert!(!site.run("relive replay T").expect_code(TOOL_FAILED).stderr.contains(ON_LIBRARY));
 }
 
 #[test(full)]
-fn a_replay_runs_the_job_only_to_bring_its_outputs_back() {
+fn only_run_again_brings_the_outputs_back_and_it_names_them_first() {
     let site = Mpi::Mpich.site_with("mpi/surroundings.c");
-    let replay = |before: &str| site.run(&format!("{before}; relive replay T"));
     site.run("mkdir work; cd work; echo 20 > input; relive record -o ../T -- $MPIRUN -n 2 $OLDPWD/guest files")
         .expect_code(0);
-    let untouched = replay("ls -l --full-time work > before").expect_code(0);
-    assert_eq!((untouched.text(), messages(&untouched)), ("sum 40\n".to_owned(), vec![]));
-    site.run("ls -l --full-time work | cmp - before").expect_code(0);
-    for change in ["rm work/output", "echo other > work/output", "rm work/parallel"] {
-        expect_message(&replay(change).expect_code(0), &[ON_LIBRARY, "missing or changed"]);
+    site.run("echo mine > work/output; rm work/parallel").expect_code(0);
+    for replay in ["relive replay T", "$MPIRUN -n 2 relive replay T"] {
+        let replayed = site.run(replay).expect_code(0);
+        assert_eq!((replayed.text(), messages(&replayed)), ("sum 40\n".to_owned(), vec![]), "{replay}");
+        assert_eq!(site.run("cat work/output; ls work").text(), "mine\ninput\noutput\n");
+    }
+    for replay in ["relive replay -q --run-again T", "$MPIRUN -n 2 relive replay --run-again T"] {
+        let replayed = site.run(&format!("echo mine > work/output; rm -f work/parallel; {replay}")).expect_code(0);
+        let said = messages(&replayed);
+        assert!(said.len() == 2 && said[0].contains(ON_LIBRARY) && said[1].ends_with("/work/output"), "{said:?}");
         assert_eq!(site.run("cat work/output; wc -c < work/parallel").text(), "40\n8\n");
     }
-    site.run("rm work/output; $MPIRUN -n 2 relive replay T && test -s work/output").expect_code(0);
-    for change in ["rm work/output; echo 21 > work/input", "rm -r work"] {
-        let replayed = replay(change).expect_code(0);
-        assert_eq!((replayed.text(), messages(&replayed)), ("sum 40\n".to_owned(), vec![]), "{change}");
-        site.run("test ! -e work/output").expect_code(0);
-    }
+    assert_eq!(site.run("rm -r work; relive replay T").expect_code(0).text(), "sum 40\n");
+    expect_message(&site.run("relive replay --run-again T").expect_code(TOOL_FAILED), &["folder no longer exists"]);
 }
 
 #[test(full)]
@@ -151,7 +155,7 @@ fn a_rerun_that_diverges_names_the_replay_from_the_inputs() {
     let site = Mpi::Mpich.site_with("mpi/surroundings.c");
     site.run("echo 20 > input; relive record -o T -- $MPIRUN -n 2 ./guest files").expect_code(0);
     let same_version = "cp -p input old; echo 21 > input; touch -r old input; rm output";
-    let diverged = site.run(&format!("{same_version}; relive replay T")).expect_code(TOOL_FAILED);
+    let diverged = site.run(&format!("{same_version}; relive replay --run-again T")).expect_code(TOOL_FAILED);
     let advice = diverged.stderr.lines().find_map(|line| line.split_once("without files: ")).expect("advice").1;
     assert_eq!(site.run(advice).expect_code(0).text(), "sum 40\n");
 }
@@ -166,7 +170,9 @@ fn another_build_follows_the_recorded_order() {
     );
     site.run("$MPICC -O0 -pthread -o guest \"$GUESTS\"/mpi/threads.c more.c").expect_code(0);
     for replay in ["relive replay --allow-rebuilt T", "relive replay --allow-rebuilt --rank 0 T"] {
-        assert_eq!(site.run(&format!("rm -f new; {replay}")).expect_code(0).text(), recorded, "{replay}");
+        expect_message(&site.run(&format!("rm -f new; {replay}")).expect_code(TOOL_FAILED), &["add --run-again"]);
+        assert!(!site.path("new").exists());
+        assert_eq!(site.run(&format!("{replay} --run-again")).expect_code(0).text(), recorded, "{replay}");
     }
     assert_eq!(site.run("relive replay T").expect_code(0).text(), recorded);
 }

@@ -8,7 +8,7 @@ const FOUND: i32 = 66;
 
 fn expect_abort(site: &Site, kind: &str) {
     site.run(&format!("relive hunt --runs 50 --seed 1 -o {kind} -- $MPIRUN -n 3 ./guest {kind}")).expect_code(FOUND);
-    let replayed = site.run(&format!("relive replay {kind}")).expect_code(3);
+    let replayed = site.run(&format!("rm {kind}/job.json; relive replay {kind}")).expect_code(3);
     expect_message(&replayed, &["rank 0 called MPI_Abort with 3", "as recorded"]);
 }
 

@@ -22,14 +22,14 @@ fn other_output_is_a_divergence_unless_the_launch_explains_it() {
     let elsewhere = "hostname localhost; PALS_APID=second relive replay T";
     let text = site.run(elsewhere).expect_code(0).text();
     assert!(text.contains("on localhost") && text.contains("application second"), "{text}");
-    for command in ["locks", "races --rank 1"] {
+    for command in ["locks --run-again", "races --run-again --rank 1"] {
         let line = format!("touch file; PALS_APID=third relive {command} T");
         let report = r#"rank 1, line 2 of its standard output differs from the recording: "file: 1""#;
         expect_message(&site.run(&line).expect_code(TOOL_FAILED), &[report]);
         site.run(&format!("{line} --allow-other-data")).expect_code(0);
     }
     // What those commands have kept does not pass for checked.
-    site.run("PALS_APID=third relive locks T").expect_code(TOOL_FAILED);
+    site.run("PALS_APID=third relive locks --run-again T").expect_code(TOOL_FAILED);
     expect_message(&site.run("relive replay --rank 1 T").expect_code(0), &["with --allow-other-data"]);
 }
 

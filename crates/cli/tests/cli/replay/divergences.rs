@@ -139,7 +139,7 @@ int main() {
 }
 
 #[test(full)]
-fn a_divergence_in_derived_order_is_retried_in_timestamp_order() {
+fn a_program_that_runs_for_real_is_not_started_again_after_a_divergence() {
     let sandbox = Sandbox::new();
     sandbox.build("switch-program", SWITCH);
     sandbox.relive(["record", "--order-only", "-q", "./switch-program", "3"]);
@@ -147,12 +147,9 @@ fn a_divergence_in_derived_order_is_retried_in_timestamp_order() {
     fs::write(sandbox.path("switch"), "").unwrap();
     let replayed = sandbox.relive(["replay", "--verbose"]);
     assert_eq!(replayed.status, Some(125));
-    let lines: Vec<_> = replayed.stderr.lines().filter(|line| !line.starts_with("relive:   ")).take(3).collect();
-    assert_snapshot!(lines.join("\n"), @r"
-    relive: the replay in the derived order diverged: thread 0.0, event 21 of 40: create of a thread that is not in the recording, at SANDBOX/switch-program.c:25 (other_way)
-    relive: retrying in strict timestamp order
-    relive: replay SANDBOX/traces/switch-program-1 diverged: thread 0.0, event 21 of 40: create of a thread that is not in the recording, at SANDBOX/switch-program.c:25 (other_way)
-    ");
+    let first =
+        "relive: replay SANDBOX/traces/switch-program-1 diverged: thread 0.0, event 21 of 40: create of a thread";
+    assert!(replayed.stderr.starts_with(first) && !replayed.stderr.contains("retrying"), "{}", replayed.stderr);
 }
 
 /// Helper functions: a slow store, a wait for it that orders nothing, and lock/unlock steps.

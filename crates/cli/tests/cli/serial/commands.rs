@@ -1,4 +1,4 @@
-//! The other commands on serial traces, and `replay --serial` on parallel ones.
+//! The other commands on serial traces, and `replay --one-at-a-time` on parallel ones.
 
 use super::{shell, succeeds, with_guest};
 use serde_json::Value;
@@ -77,7 +77,7 @@ fn the_scheduler_gives_every_replay_of_a_racy_parallel_recording_the_same_result
     let sandbox = with_guest("serial/racy.c");
     succeeds(&sandbox, "$RELIVE record -q --level sync -o trace ./program flag");
     // The output differs from the recorded one, which is a divergence that a replay survives.
-    let replay = || shell(&sandbox, "$RELIVE replay --serial --verbose trace");
+    let replay = || shell(&sandbox, "$RELIVE replay --one-at-a-time --verbose trace");
     let first = replay();
     assert!(first.stderr.contains("context switches; their checksum is"), "{}", first.stderr);
     assert_eq!((replay(), replay()), (replay(), first));

@@ -47,7 +47,7 @@ fn an_end_of_such_a_child_that_cannot_be_recorded_is_named() {
     let site = static_guest("memory_sharer");
     expect(&site, "relive record -o a ./p outlive && relive replay a", 0, &["can't outlive it"]);
     expect(&site, "relive record -o b ./p outside_spinning", 0, &["signal 9", "killed from outside while it ran"]);
-    expect(&site, "relive replay b", 0, &["the recording ends here"]);
+    expect(&site, "relive replay b", 125, &["the recording ends here"]);
 }
 
 #[test(full)]

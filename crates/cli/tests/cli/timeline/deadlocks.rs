@@ -87,7 +87,7 @@ fn cpp_locks_have_the_programs_lines_and_names_with_and_without_inputs() {
     for (trace, level) in [("inputs", "--level sync"), ("order", "--order-only")] {
         record_hang(&site, &format!("{level} -o {trace} ./guest"), 1, 0);
         let [second, first, joins] = ["second guard", "first guard", "joins"].map(|it| at("transfers.cpp", it));
-        let report = site.run(&format!("relive locks {trace}")).expect_code(66).text();
+        let report = site.run(&format!("relive locks --run-again {trace}")).expect_code(66).text();
         expect_parts(&report, &["mutex accounts[1].mutex\n", &second, &first, &joins]);
     }
 }

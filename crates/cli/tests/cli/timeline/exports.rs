@@ -103,7 +103,7 @@ fn a_replay_that_diverges_gives_a_partial_timeline() {
     let site = built("pool.c");
     site.run("echo 6 > jobs; relive record --order-only -o T sh -c './guest $(cat jobs)'; echo 3 > jobs")
         .expect_code(0);
-    let exported = site.run("relive export T -o T.csv").expect_code(125);
+    let exported = site.run("relive export --run-again T -o T.csv").expect_code(125);
     expect_message(&exported, &["the timeline is partial: the replay diverged"]);
     expect_parts(
         &std::fs::read_to_string(site.path("T.csv")).unwrap(),

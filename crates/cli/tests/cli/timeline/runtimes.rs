@@ -17,7 +17,7 @@ fn the_smallest_stacks_without_a_runtime_stack() {
     let site = Site::new();
     site.run("cc -w -O1 -pthread -o guest \"$GUESTS\"/thread/many.c").expect_code(0);
     site.run("relive record --order-only -o T ./guest 16 16").expect_code(0);
-    assert_eq!(json(&site, "relive locks --json T", 0)["partial"], serde_json::json!([]));
+    assert_eq!(json(&site, "relive locks --run-again --json T", 0)["partial"], serde_json::json!([]));
 }
 
 #[test(full)]

@@ -152,7 +152,8 @@ fn order_only_reports_a_libc_spawned_child_as_unrecorded() {
     let warning = "of the program's processes, which could not be recorded";
     let recorded = relive(&sandbox, "record -q --order-only ./children wordexp");
     assert!(recorded.status == Some(0) && recorded.stderr.ends_with(warning), "{recorded:?}");
-    let replayed = relive(&sandbox, "replay");
+    // The child prints a random number.
+    let replayed = relive(&sandbox, "replay --allow-other-data");
     assert!(replayed.status == Some(125) && replayed.stderr.ends_with(warning), "{replayed:?}");
 }
 

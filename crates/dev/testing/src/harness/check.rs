@@ -44,7 +44,7 @@ pub enum Mode {
     Syscall,
     /// The same with `--chaos`.
     Chaos,
-    /// Recorded in parallel with its inputs, then replayed with `--serial`.
+    /// Recorded in parallel with its inputs, then replayed with `--one-at-a-time`.
     Driven,
 }
 
@@ -321,11 +321,11 @@ impl Case<'_> {
         let recording = self.record()?;
         self.as_recorded(&recording, &recording.replay(&[]))?;
         let switches = || {
-            let mut replayed = recording.replay(&["--serial"]);
+            let mut replayed = recording.replay(&["--one-at-a-time"]);
             self.as_recorded(&recording, &replayed)?;
             // Processes run in parallel, so positions repeat only in one that is replayed alone.
             if recording.trace().join("p00001.trace").exists() {
-                replayed = recording.replay(&["--serial", "--process=0"]);
+                replayed = recording.replay(&["--one-at-a-time", "--process=0"]);
             }
             if replayed.stderr.contains(" diverged") {
                 return Err(replayed.stderr);
@@ -388,21 +388,18 @@ impl Case<'_> {
         if recording.ended.status > Some(128) && !said {
             return Err(format!("the replay did not say why it ended\n{}", replayed.stderr_tail()));
         }
-        let derives_order = self.guest.replay == Promise::Same && !self.settings.atomics;
-        if derives_order
-            && !recording.trace().join(DERIVED_ORDER_FILE).exists()
-            && !(self.settings.environment && recording.has_async_signal())
-        {
+        let derives_order = self.guest.replay == Promise::Same && self.settings.environment && !self.settings.atomics;
+        if derives_order && !recording.trace().join(DERIVED_ORDER_FILE).exists() && !recording.has_async_signal() {
             return Err(format!("the first replay left no {DERIVED_ORDER_FILE}\n{}", replayed.stderr_tail()));
         }
         Ok(())
     }
 }
 
-/// Checks that the replay stopped where the recording ends, and said so.
+/// Checks that the replay stopped where relive broke the recording off, said so, and did not succeed.
 fn check_prefix(recorded: &Ended, replayed: &Ended) -> Result<(), String> {
     let stopped = replayed.stderr.contains("relive: the recording ends here");
-    if stopped && replayed.status == recorded.status && recorded.stdout.starts_with(&replayed.stdout) {
+    if stopped && replayed.status == Some(TOOL_FAILED) && recorded.stdout.starts_with(&replayed.stdout) {
         return Ok(());
     }
     Err(format!(

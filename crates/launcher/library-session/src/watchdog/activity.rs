@@ -44,9 +44,9 @@ impl Activity {
         let margin = if replay.parts.len() < parts.len() { HOSTS_MARGIN } else { IDLE_MARGIN };
         let now = Instant::now();
         Self {
-            idle_timeout: replay.stall_timeout.unwrap_or(duration.min(SLEEP_MAX) + margin),
+            idle_timeout: replay.idle_timeout.unwrap_or(duration.min(SLEEP_MAX) + margin),
             busy_timeout: replay
-                .stall_timeout
+                .idle_timeout
                 .unwrap_or(duration.saturating_add(IDLE_MARGIN).saturating_mul(BUSY_FACTOR).max(margin)),
             sampler: Sampler::new(now),
             ticks: 0,

@@ -83,9 +83,8 @@ impl RankRecording<'_> {
 }
 
 impl Running {
-    /// Completes the trace in `folder`, after the rank has ended.
-    pub(super) fn finish(self, folder: &Path) -> io::Result<()> {
-        files::note_end(folder);
+    /// Completes the trace, after the rank has ended.
+    pub(super) fn finish(self) -> io::Result<()> {
         self.printed.map_or(Ok(()), Keeper::finish)
     }
 }

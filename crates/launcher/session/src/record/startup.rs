@@ -13,8 +13,10 @@ use relive_processes::launch::{self, Runtime, signals};
 use relive_processes::program::{Program, is_go_program};
 use relive_processes::restrictions::{self, Restricted};
 use relive_store::data_file::{self, Series};
+use relive_store::printed::Printed;
 use relive_trace::manifest::Level;
 use std::ffi::OsString;
+use std::io;
 use std::path::Path;
 
 /// The program's environment, unless that is the launcher's own.
@@ -70,4 +72,16 @@ pub(crate) fn check_started(
         Outcome::Exited(code) => format!("the program exited with {code} first; check the limit on memory (ulimit -v)"),
     });
     Err(NotLoaded { path: program.path.clone(), why })
+}
+
+/// Makes the runtime copy the output of a program whose inputs are not recorded. A rank has a keeper for that.
+pub(super) fn copy_output(
+    options: &RecordOptions<'_>,
+    shared: &ControlBlock,
+    is_rank: bool,
+) -> io::Result<Option<Printed>> {
+    if options.environment || is_rank {
+        return Ok(None);
+    }
+    Ok(Printed::new(options.folder, None)?.inspect(|printed| printed.share(&shared.control().output_copies)))
 }

@@ -142,11 +142,8 @@ impl<'a> ReportContext<'a> {
             cause::OUTPUT => {
                 (format!("after event {event} of {total}: its output differs from the recording"), NOT_RECORDED)
             }
-            cause::NONFATAL_OUTPUT => (
-                format!("after event {event} of {total}: its output to a file differs from the recording"),
-                NOT_RECORDED,
-            ),
-            cause::REDACTED_OUTPUT => return self.redacted_output(d),
+            cause::NONFATAL_OUTPUT => return self.passable_output(d, "its output to a file"),
+            cause::REDACTED_OUTPUT => return self.passable_output(d, "its output"),
             cause::SCHEDULE => (format!("after event {event} of {total}: it misses a context switch"), NOT_RECORDED),
             cause::INVARIANT => (self.broken_invariant(), "a bug in relive"),
             cause::CRASH => return self.other_crash(d),
@@ -162,7 +159,7 @@ impl<'a> ReportContext<'a> {
             ),
             _ => (format!("event {number} of {total}: its recorded stream is damaged"), "a bug in relive"),
         };
-        let of_call = matches!(d.cause.load(Relaxed), cause::CALL | cause::OUTPUT | cause::NONFATAL_OUTPUT);
+        let of_call = matches!(d.cause.load(Relaxed), cause::CALL | cause::OUTPUT);
         let place = self.divergence_location(thread, d.pc.load(Relaxed), of_call);
         let report = self.finish(thread, &what, place, likely.to_owned());
         if mpi::is_other_data(likely) { Report { remedy: Remedy::AllowOtherData, ..report } } else { report }
@@ -173,10 +170,10 @@ impl<'a> ReportContext<'a> {
         format!("internal error: the invariant \"{statement}\" is broken")
     }
 
-    /// Reports output that differs in other places than those of redacted values.
-    fn redacted_output(mut self, d: &Divergence) -> Report {
+    /// Reports `output` after which the replay goes on: that of a `pwrite`, or any output if values were redacted.
+    fn passable_output(mut self, d: &Divergence, output: &str) -> Report {
         let (thread, event) = (d.thread.load(Relaxed), d.event.load(Relaxed));
-        let what = format!("after event {event} of {}: its output differs from the recording", self.total(thread));
+        let what = format!("after event {event} of {}: {output} differs from the recording", self.total(thread));
         let place = self.divergence_location(thread, d.pc.load(Relaxed), true);
         let report = self.finish(thread, &what, place, NOT_RECORDED.to_owned());
         if report.remedy == Remedy::Debug { Report { remedy: Remedy::AllowOtherData, ..report } } else { report }

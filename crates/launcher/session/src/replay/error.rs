@@ -18,6 +18,13 @@ pub enum ReplayError {
         "replay a rebuilt program: process {0} ran at the syscall level, which fits only the recorded build; leave out --allow-rebuilt"
     )]
     RebuiltAtSyscallLevel(u32),
+    /// The trace has no inputs, and the user has not allowed the program to run for real.
+    #[error(
+        "replay {}: the trace has no inputs, so the program would run again, and repeat its writes and packets; add \
+         --run-again to allow that",
+        .0.display()
+    )]
+    WouldRunAgain(PathBuf),
     /// The runtime has found that this statement does not hold.
     #[error("replay: internal error: the invariant \"{0}\" is broken; please report this")]
     BrokenInvariant(String),

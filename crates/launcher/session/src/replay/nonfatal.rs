@@ -16,7 +16,7 @@ pub struct NonFatalDivergences {
     pub report: Box<Report>,
     /// How many there were.
     pub count: u64,
-    /// One of them would have ended the replay, had no variables been redacted.
+    /// The user has not allowed them, so the replay counts as diverged.
     pub is_failure: bool,
 }
 
@@ -38,7 +38,7 @@ impl Run<'_> {
     pub(super) fn nonfatal_divergences(&self) -> Option<NonFatalDivergences> {
         self.poll_nonfatal();
         let count = self.shared.control().nonfatal_count.load(Relaxed);
-        let is_failure = self.shared.control().redaction.differing_writes.load(Relaxed) > 0;
+        let is_failure = !self.replayer.allowed().other_data;
         let report = Box::new(self.nonfatal_report.get()?.clone());
         Some(NonFatalDivergences { report, count, is_failure })
     }

@@ -48,8 +48,9 @@ impl Policy {
     /// Uses the trace's derived order if it has a valid one. Otherwise derives one, unless an earlier one was
     /// invalidated or the trace is not writable.
     pub fn choose(recording: &Recording, folder: &Path) -> Self {
-        // The events before a snapshot are missing, which a derived order would name.
-        if recording.manifest.dropped_us > 0 {
+        // The events before a snapshot are missing, which a derived order would name. Without inputs, the retry after a
+        // derived order has diverged would repeat the program's writes.
+        if recording.manifest.dropped_us > 0 || !recording.manifest.environment_recorded {
             return Policy::Timestamps;
         }
         // The order that a replay with schedules derives lacks what only the schedules imply.
@@ -83,7 +84,7 @@ impl Policy {
 
     /// Like [`Policy::choose`], but never derives an order, because a replay under a debugger may end anywhere.
     pub fn choose_without_deriving(recording: &Recording, folder: &Path) -> Self {
-        if recording.is_reduced() {
+        if recording.is_reduced() || !recording.manifest.environment_recorded {
             return Policy::Timestamps;
         }
         DerivedOrder::read(folder, recording).map_or(Policy::Timestamps, |order| Policy::Derived(Box::new(order)))

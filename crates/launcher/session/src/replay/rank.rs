@@ -1,7 +1,6 @@
 //! Replays one rank of an order trace on the real MPI library, and derives a self-contained trace of it meanwhile if
 //! asked.
 
-use super::divergence::Report;
 use super::ending::{Ending, Run};
 use super::peers::Peers;
 use super::{Policy, ReplayError, Replayer, kill_all, processes_of};
@@ -9,7 +8,7 @@ use crate::record::{self, membarrier_flag};
 use relive_binaries::ordered_accesses::OrderedAccesses;
 use relive_control_block::control_block::{ControlBlock, Setup};
 use relive_control_block::{Service, scan_cache};
-use relive_mpi::{self as mpi, Board, DERIVING, Extent, JobTrace, Member, Printed};
+use relive_mpi::{self as mpi, Board, DERIVING, JobTrace, Member};
 use relive_processes::launch::Launch;
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::starter::{self, Start};
@@ -18,8 +17,9 @@ use relive_processes::private_folder;
 use relive_processes::{cpuid, procfs};
 use relive_store::data_file::{self, Series};
 use relive_store::file_store::FileStore;
+use relive_store::printed::{Extent, Printed};
 use relive_sys::linux::constants;
-use relive_trace::control::rank::{Rank, option};
+use relive_trace::control::rank::option;
 use relive_trace::control::{flag, mode};
 use relive_trace::manifest::{Level, Manifest, Text};
 use relive_trace::mpi::Log;
@@ -56,6 +56,7 @@ impl Replayer {
     /// # Errors
     /// [`ReplayError`] if the rank could not be started or the derived trace could not be written.
     pub fn run_rank(&self, options: &RankOptions<'_>, conclude: impl FnOnce(&Ending)) -> Result<Ending, ReplayError> {
+        self.check_consent()?;
         let blocked = BlockedSignals::new()?;
         // Only a recording has the events of a trace with inputs, so that is always followed by one.
         let is_discarded = self.recording.manifest.holds_order() && !options.derives;
@@ -78,9 +79,8 @@ impl Replayer {
         };
         configure(&shared, options, is_discarded);
         mpi::processors::install(&self.recording.manifest, &shared.control().rank.processors);
-        let checks_output =
-            !self.rebuilt && !self.allow.other_data && !self.recording.manifest.quirks().lacks_sent_data_checks;
-        let printed = if checks_output { Printed::start(&shared.control().rank)? } else { None };
+        let printed = if self.checks_output() { mpi::printed_by_rank(&self.folder)? } else { None };
+        printed.iter().for_each(|printed| printed.share(&shared.control().output_copies));
         let service = Service::start(Arc::clone(&shared), folder.clone(), series, None)?;
         let control = shared.path();
         let start = derived.as_ref().and_then(|manifest| manifest.start.as_ref());
@@ -97,7 +97,7 @@ impl Replayer {
             ending => ending,
         };
         let ending = match printed {
-            Some(printed) => self.check_output(printed, &shared.control().rank, ending, &peers),
+            Some(printed) => self.check_output_of_rank(&printed, ending, &peers),
             None => ending,
         };
         conclude(&ending);
@@ -125,7 +125,7 @@ impl Replayer {
     }
 
     /// Turns `ending` into a divergence if the rank has printed something else than in the recording.
-    fn check_output(&self, printed: Printed, shared: &Rank, ending: Ending, peers: &Peers<'_>) -> Ending {
+    fn check_output_of_rank(&self, printed: &Printed, ending: Ending, peers: &Peers<'_>) -> Ending {
         let whole = if peers.derives { Extent::Recorded } else { Extent::All };
         let rank = self.recording.manifest.mpi.as_ref().map(|rank| rank.rank);
         let extent = match ending {
@@ -136,16 +136,7 @@ impl Replayer {
             Ending::AsRecorded(_) | Ending::RecordingEnds(_) => Extent::Start,
             _ => return ending,
         };
-        let report = match printed.difference(shared, &self.folder, self.recording.manifest.format, extent) {
-            Ok(None) => return ending,
-            Ok(Some(headline)) => Report::of_other_output(&self.recording, headline),
-            // A report without a likely cause does not blame the program.
-            Err(error) => {
-                let headline = format!("check its output: {error}");
-                Report { likely: String::new(), ..Report::of_other_output(&self.recording, headline) }
-            }
-        };
-        Ending::Diverged(Box::new(report))
+        self.compare_output(printed, extent).unwrap_or(ending)
     }
 
     /// Tells the runtime about its rank, and how to compare the data of MPI calls.

@@ -44,6 +44,7 @@ impl Replayer {
         flags: u32,
         start: Option<&Snapshot>,
     ) -> Result<Arc<ControlBlock>, ReplayError> {
+        self.check_consent()?;
         logging::plan(self, policy, flags);
         self.check_images()?;
         let files = self.packed.as_ref().map_or(&[][..], Packed::identities);

@@ -1,8 +1,8 @@
 //! The runtime of `relive record --level library`, preloaded into every process of the recorded command.
 //!
 //! It implements the interface of `relive-interface` and intercepts almost nothing: thread creation, to name the
-//! threads, and the ways to end a process, so that a replayed process does not end before its tapes do. A process that
-//! never asks for the interface leaves no trace.
+//! threads, and the ways to end a process, so that a replayed process does not end before its tapes do. Of a process that
+//! never asks for the interface it only copies the output.
 //!
 //! Reading order: [`events`] (the interface), [`crew`] (the paper's protocol), [`thread`] and [`process`] (whose tape
 //! it is), [`tape`], [`ending`].
@@ -16,6 +16,7 @@ mod ending;
 mod event_log;
 mod events;
 mod libc;
+mod printed;
 mod process;
 mod rpc;
 mod tape;

@@ -109,7 +109,7 @@ unsafe fn start_up(arguments: &[*const core::ffi::c_char], strings: Strings) {
     crate::processes::arrange();
     steering().start(&crate::mpi::HOOKS);
     // SAFETY: this is the start-up.
-    unsafe { crate::mpi::writes::start() };
+    unsafe { crate::printed::start() };
     if translate {
         // SAFETY: the process has only one thread at start-up.
         unsafe { crate::observers::begin_translation(control::has_environment()) };

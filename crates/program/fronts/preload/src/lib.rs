@@ -40,6 +40,7 @@ mod newer;
 mod notify;
 mod observers;
 mod once;
+mod printed;
 mod processes;
 mod real;
 mod rseq;

@@ -2,7 +2,6 @@
 //! its changes to libc's state out of a self-contained trace, whose replay does not run the library.
 
 mod environment;
-pub(crate) mod writes;
 
 use crate::lazy_init::preinit_before_mpi;
 use crate::real::{Object, Real, look_up_all};

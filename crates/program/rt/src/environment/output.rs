@@ -118,7 +118,7 @@ pub(super) unsafe fn follow(number: usize, arguments: &[usize; 6], result: isize
 #[inline(always)]
 pub(super) fn wrote(thread: &Thread, number: usize, arguments: &[usize; 6], result: isize) {
     if is_print_wanted(number, arguments[0]) {
-        Action::Prints(number, [arguments[0], arguments[1], arguments[2]]).report();
+        Action::Prints(number, [arguments[0], arguments[1], arguments[2]], result).report();
     }
     if result > 0 && is_echoed(number, arguments) {
         order::wrote(thread);

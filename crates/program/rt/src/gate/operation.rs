@@ -160,8 +160,8 @@ pub enum Action<'a> {
     PassesSwitch(Option<&'a relive_dbi::Context>),
     /// Its time counts as the program's again.
     Resumes,
-    /// It has written to standard output or error in a recording, with this system call and these arguments.
-    Prints(usize, [usize; 3]),
+    /// It has written to standard output or error in a recording, with this system call, these arguments and this result.
+    Prints(usize, [usize; 3], isize),
     /// It leaves its start routine.
     Finishes,
     /// It ends its process image. The replay's waits for the other threads follow.

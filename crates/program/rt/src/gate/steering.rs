@@ -130,14 +130,6 @@ pub trait Steering: Sync {
         Some(pid)
     }
 
-    /// Whether [`Self::copy_output`] must be called if no system call is intercepted.
-    fn copies_output(&self) -> bool {
-        false
-    }
-
-    /// The program is about to make the system call `number`, which is `write` or `writev`.
-    fn copy_output(&self, _number: usize, _descriptor: usize, _address: usize, _count: usize) {}
-
     // The dynamic linker.
 
     /// All loaded modules; none if nothing steers this process.

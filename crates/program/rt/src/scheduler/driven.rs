@@ -1,4 +1,4 @@
-//! For `relive replay --serial` and the gdb server, the scheduler drives the replay of a process recorded in parallel.
+//! For `relive replay --one-at-a-time` and the gdb server, the scheduler drives the replay of a process recorded in parallel.
 //!
 //! Such a process has no schedule to follow, so it gets one in the way that a recording does, with fixed slices and
 //! without a log. A thread runs until its slice ends, it waits on a futex, or its next event must wait for another thread

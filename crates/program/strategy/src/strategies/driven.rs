@@ -1,4 +1,4 @@
-//! The strategy of `replay --serial` and of the gdb server: threads take turns, and nothing is random.
+//! The strategy of `replay --one-at-a-time` and of the gdb server: threads take turns, and nothing is random.
 
 use super::Strategy;
 use crate::random::Random;

@@ -1,14 +1,11 @@
 //! The part of the control block that only an MPI rank uses.
 
-use core::ops::Range;
-use core::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering::SeqCst};
+use core::sync::atomic::{AtomicU8, AtomicU32, AtomicU64};
 
 /// Bytes of [`Rank::text`].
 pub const TEXT_BYTES: usize = 480;
 /// Bytes of a path through which the runtime opens a file of its launcher.
 pub const COPY_PATH_BYTES: usize = 32;
-/// How many bytes of each output stream a replay compares.
-pub const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 /// Under a lower limit on file size the used files are not listed, because a write to the list could raise `SIGXFSZ`.
 pub const FILE_LIMIT_MIN: u64 = 4 << 30;
 
@@ -41,10 +38,6 @@ pub struct Rank {
     pub thread_creator: AtomicU64,
     /// Bits of [`chaos`].
     pub chaos: AtomicU32,
-    /// For standard output and standard error.
-    pub output_copies: [OutputCopy; 2],
-    /// The inodes of the launcher's own standard output and standard error.
-    pub output_inodes: [AtomicU64; 2],
     /// Futex. In a recording: one of [`hashes`].
     pub output_hashes: AtomicU32,
     /// In a recording: one of [`unseen`], for the last file about which the runtime has asked the launcher.
@@ -79,39 +72,6 @@ pub struct Spool {
     pub releases: AtomicU32,
     /// 1 once the launcher has found that all ranks wait for payloads.
     pub is_stuck: AtomicU32,
-}
-
-/// The copy of one output stream: a file of [`OUTPUT_BYTES_MAX`] that all processes of the rank map and append to.
-///
-/// No writer waits for another, because a signal handler may write too, and a process may be killed at any moment.
-#[derive(Debug, Default)]
-#[repr(C)]
-pub struct OutputCopy {
-    /// The terminated path of the file, or zeros.
-    pub path: [AtomicU8; COPY_PATH_BYTES],
-    reserved: AtomicU64,
-    filled: AtomicU64,
-    /// The last value at which the other two were equal.
-    whole: AtomicU64,
-}
-
-impl OutputCopy {
-    /// Reserves the next `bytes` of the file, and lets `fill` write those of them that are below the limit.
-    pub fn append(&self, bytes: u64, fill: impl FnOnce(Range<usize>)) {
-        let start = self.reserved.fetch_add(bytes, SeqCst);
-        let within = |offset: u64| offset.min(OUTPUT_BYTES_MAX) as usize;
-        fill(within(start)..within(start + bytes));
-        let filled = self.filled.fetch_add(bytes, SeqCst) + bytes;
-        if filled == self.reserved.load(SeqCst) {
-            self.whole.fetch_max(filled, SeqCst);
-        }
-    }
-
-    /// The length of the file's start that has no unfinished write.
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.whole.load(SeqCst).min(OUTPUT_BYTES_MAX)
-    }
 }
 
 /// Bytes of glibc's `cpu_set_t`.
@@ -220,23 +180,4 @@ pub mod likely {
     pub const DATA: u64 = 1;
     /// No divergence of the program: the text says why this replay is impossible, and what to do.
     pub const IMPOSSIBLE: u64 = 2;
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{OUTPUT_BYTES_MAX, OutputCopy};
-
-    #[test]
-    fn a_copy_ends_before_an_unfinished_write_and_at_the_limit() {
-        let copy = OutputCopy::default();
-        copy.append(2, |range| assert_eq!(range, 0..2));
-        copy.append(3, |_| {
-            copy.append(4, |range| assert_eq!(range, 5..9));
-            assert_eq!(copy.bytes(), 2);
-        });
-        assert_eq!(copy.bytes(), 9);
-        copy.append(OUTPUT_BYTES_MAX, |range| assert_eq!(range, 9..OUTPUT_BYTES_MAX as usize));
-        copy.append(1, |range| assert!(range.is_empty()));
-        assert_eq!(copy.bytes(), OUTPUT_BYTES_MAX);
-    }
 }

@@ -1,7 +1,5 @@
 //! The part of the control block with which output is checked although variables are redacted.
 
-use core::sync::atomic::AtomicU32;
-
 /// Capacity of [`Redaction::values`]. Values that do not fit are left out, so output that holds one is reported as
 /// differing.
 pub const VALUE_BYTES_MAX: usize = 256 << 10;
@@ -10,8 +8,6 @@ pub const VALUE_BYTES_MAX: usize = 256 << 10;
 #[derive(Debug)]
 #[repr(C)]
 pub struct Redaction {
-    /// Replay: how many writes differed although the places of redacted values were left out.
-    pub differing_writes: AtomicU32,
     /// Bytes used of `values`.
     pub values_len: u32,
     /// Recording: the redacted values, each with a NUL after it. None is empty.

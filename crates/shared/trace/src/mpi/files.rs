@@ -1,5 +1,5 @@
-//! The list of the files that a rank has used, if its trace holds the order. It decides whether a replay runs the job
-//! again, and explains a divergence of such a replay.
+//! The list of the files that a rank has used, if its trace holds the order. It names the files that a replay on the
+//! real library may replace, and explains a divergence of such a replay.
 //!
 //! The rank appends a [`Use`] before its first use of a path, and another before its first write there.
 
@@ -18,7 +18,7 @@ pub mod flag {
     pub const WRITES: u32 = 4;
     /// It is a regular file, and the program may depend on its contents.
     pub const READS: u32 = 8;
-    /// This is no call: the recorder has found the file so after the rank had ended.
+    /// Only in format 20, and ignored: the recorder has found the file so after the rank had ended.
     pub const AT_END: u32 = 16;
 }
 

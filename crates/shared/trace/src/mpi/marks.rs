@@ -11,7 +11,3 @@ pub const REGENERATED: &str = "regenerated";
 pub const REGENERATING: &str = "regenerating.";
 /// Empty, and in the job's folder. A rank has warned that threads may not replay, which the others need not repeat.
 pub const WARNED: &str = "unordered-atomics";
-/// Empty, and in the job's folder. A replay from the inputs has diverged, and one on the real library has not.
-pub const INPUTS_REFUTED: &str = "inputs.refuted";
-/// Empty, and in the job's folder. The job has been replayed from its inputs, to see whether that works despite the warning.
-pub const INPUTS_TRIED: &str = "inputs.tried";

@@ -11,6 +11,8 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 // has several.
 const UNKNOWN: &str =
     "unknown; an order trace lacks the files that a job reads, which `relive record --messages` stores";
+const UNKNOWN_OF_PROGRAM: &str =
+    "unknown; the trace lacks the program's inputs, such as files, clocks and process ids, and any data races";
 const UNKNOWN_WITH_THREADS: &str = "unknown; an order trace lacks the files that a job reads, and the order of some \
     accesses of this rank's threads; `relive record --level serial` stores both";
 const OTHER_DATA: &str = "unknown; an order trace lacks the files that a job reads, and compares any addresses and \
@@ -31,6 +33,8 @@ pub(super) fn is_other_data(likely: &str) -> bool {
 fn cause(recording: &Recording) -> &'static str {
     if recording.manifest.environment_recorded {
         super::NOT_RECORDED
+    } else if recording.manifest.mpi.is_none() {
+        UNKNOWN_OF_PROGRAM
     } else if has_parallel_threads(recording) {
         UNKNOWN_WITH_THREADS
     } else {
@@ -39,7 +43,7 @@ fn cause(recording: &Recording) -> &'static str {
 }
 
 impl Report {
-    /// A rank has made its recorded calls, but has printed something else.
+    /// A program has made its recorded calls, but has printed something else.
     pub(crate) fn of_other_output(recording: &Recording, headline: String) -> Self {
         Self {
             headline,

@@ -179,7 +179,6 @@ pub(crate) unsafe fn compare(filler: &mut Filler, number: usize, arguments: &[us
     } else if places.is_none() {
         replayed::output_differs(recorded, found, cause::OUTPUT);
     } else if session.rank.options.load(Relaxed) & option::ANY_DATA == 0 {
-        session.redaction.differing_writes.fetch_add(1, Relaxed);
         replayed::output_differs(recorded, found, cause::REDACTED_OUTPUT);
     }
 }

@@ -1,31 +1,33 @@
-//! Checks what a rank of an order trace writes to standard output and standard error.
+//! Checks what a program writes to standard output and standard error, if its replay runs it for real.
 //!
-//! The runtime copies both streams to files in memory. The trace gets two hashes of each line and no text, which could
-//! hold redacted values. One hash is that of the line itself. The other leaves out the words that differ between
-//! launches of a correct job. Lines may come in another order, because nothing orders the threads' `write` calls.
+//! The runtime [copies](relive_output_copy) both streams to files in memory. The trace gets two hashes of each line and no
+//! text, which could hold redacted values. One hash is that of the line itself. The other leaves out the words that differ
+//! between runs of a correct program. Lines may come in another order, because nothing orders the threads' `write` calls.
 
-mod keeper;
-
-pub use keeper::Keeper;
-
-use super::member::{LAUNCHER_PREFIXES, has_prefix};
-use relive_processes::launch;
-use relive_sys::linux::syscall::{file_limit, file_stat};
+use relive_output_copy::{BYTES_MAX, FILE_BYTES, HAS_GAP_AT, LENGTH_AT, Paths, VARIABLE};
+use relive_processes::procfs;
+use relive_sys::linux::syscall::file_limit;
 use relive_trace::Quirks;
-use relive_trace::control::rank::{OUTPUT_BYTES_MAX, OutputCopy, Rank};
 use relive_trace::layout::FORMAT_VERSION;
 use relive_trace::mpi::mix;
 use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::process::{Resource, getrlimit};
 use std::collections::{BTreeSet, HashMap};
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::atomic::Ordering::Relaxed;
 use tempfile::NamedTempFile;
 
-/// For each stream, its file in the rank's folder and its name in reports.
-const STREAMS: [(&str, &str); 2] = [("stdout.lines", "standard output"), ("stderr.lines", "standard error")];
+/// The files with the hashes of the two streams. A part of a library-level trace puts its name and a dot before them.
+pub const FILES: [&str; 2] = ["stdout.lines", "stderr.lines"];
+/// The names of the streams in reports.
+const STREAMS: [&str; 2] = ["standard output", "standard error"];
 /// A report shows this many characters of a line.
 const SHOWN_MAX: usize = 200;
 /// How many unmatched lines of a replay are tried as the continuation of the recording's last one.
@@ -41,79 +43,141 @@ pub enum Extent {
     All,
     /// Standard error may have further lines. A derived recording also sees what libc writes there by a system call.
     Recorded,
-    /// The rank has ended itself while its other threads ran, so either run may have got further.
+    /// The program has ended itself while its other threads ran, so either run may have got further.
     StartOfBoth,
-    /// The same for a rank that was killed. Standard error is left out, since crash reports differ.
+    /// The same for a program that was killed. Standard error is left out, since crash reports differ.
     Start,
 }
 
-/// The copies of a rank's two streams.
+/// The copies of a program's two streams.
 #[derive(Debug)]
-pub struct Printed([File; 2]);
+pub struct Printed {
+    copies: [File; 2],
+    /// The files in the trace.
+    hashes: [PathBuf; 2],
+    /// The words that belong to one launch.
+    varying: BTreeSet<Vec<u8>>,
+}
 
 impl Printed {
-    /// Makes the runtime copy the output. Returns `None` if the limit on file size forbids that.
+    /// Creates the copies for the trace in `folder`, or for one `part` of it. Returns `None` if the limit on file size
+    /// forbids that, or if they would not fit the limit on address space well.
     ///
     /// # Errors
     /// If the files for the copies cannot be created.
-    pub fn start(rank: &Rank) -> io::Result<Option<Self>> {
-        if file_limit()[0] < OUTPUT_BYTES_MAX {
+    pub fn new(folder: &Path, part: Option<&str>) -> io::Result<Option<Self>> {
+        /// Under a lower limit the mappings of the copies could take room that the program needs.
+        const ADDRESS_SPACE_MIN: u64 = 16 * FILE_BYTES;
+        let is_tight = getrlimit(Resource::As).current.is_some_and(|limit| limit < ADDRESS_SPACE_MIN);
+        if file_limit()[0] < FILE_BYTES || is_tight {
             return Ok(None);
         }
-        let create = || memfd_create("relive-output", MemfdFlags::CLOEXEC).map(File::from);
-        let files = [create()?, create()?];
-        for (file, shared) in files.iter().zip(&rank.output_copies) {
-            file.set_len(OUTPUT_BYTES_MAX)?;
-            super::files::share(file, &shared.path);
-        }
-        for (descriptor, inode) in (1..).zip(&rank.output_inodes) {
-            inode.store(file_stat(descriptor).map_or(0, |stat| stat.identity[1]), Relaxed);
-        }
-        Ok(Some(Self(files)))
+        let create = || -> io::Result<File> {
+            let file = File::from(memfd_create("relive-output", MemfdFlags::CLOEXEC)?);
+            file.set_len(FILE_BYTES)?;
+            Ok(file)
+        };
+        let hashes = FILES.map(|name| folder.join(part.map_or(name.to_owned(), |part| format!("{part}.{name}"))));
+        let host = rustix::system::uname().nodename().to_bytes().to_vec();
+        let short_host = host.split(|&byte| byte == b'.').next().unwrap_or_default().to_vec();
+        Ok(Some(Self { copies: [create()?, create()?], hashes, varying: BTreeSet::from([host, short_host]) }))
     }
 
-    /// What the rank has written to the stream with this index.
-    fn read(&self, rank: &Rank, index: usize) -> io::Result<Vec<u8>> {
-        let mut text = vec![0; rank.output_copies[index].bytes() as usize];
-        self.0[index].read_exact_at(&mut text, 0)?;
-        Ok(text)
+    /// Lets these `values`, such as the id of a job, differ between the recording and a replay.
+    #[must_use]
+    pub fn with_varying(mut self, values: impl Iterator<Item = OsString>) -> Self {
+        /// Shorter values, such as ranks, would hide differences in the program's own numbers.
+        const VALUE_BYTES_MIN: usize = 5;
+        self.varying.extend(values.filter(|value| value.len() >= VALUE_BYTES_MIN).map(OsString::into_encoded_bytes));
+        self
     }
 
-    /// Stores the hashes in the rank's `folder`.
-    fn store(&self, rank: &Rank, folder: &Path) -> io::Result<()> {
-        let varying = Varying::of_this_launch(FORMAT_VERSION);
-        for (number, (name, _)) in STREAMS.into_iter().enumerate() {
-            let text = self.read(rank, number)?;
+    /// Whether the trace has hashes. An older one does not, nor one whose recorder was killed.
+    pub fn is_recorded(&self) -> bool {
+        self.hashes.iter().any(|path| path.exists())
+    }
+
+    fn paths(&self) -> [String; 2] {
+        self.copies.each_ref().map(|copy| procfs::descriptor_path(std::process::id(), copy.as_raw_fd()))
+    }
+
+    /// Makes the runtime whose control block has these `shared` paths write the copies.
+    pub fn share(&self, shared: &Paths) {
+        for (shared, path) in shared.iter().zip(self.paths()) {
+            shared.iter().zip(path.bytes()).for_each(|(to, byte)| to.store(byte, Relaxed));
+        }
+    }
+
+    /// Makes the runtime of the library level write them, in the processes of `command`.
+    pub fn pass_to(&self, command: &mut Command) {
+        command.env(OsStr::from_bytes(VARIABLE.to_bytes()), self.paths().join(":"));
+    }
+
+    /// How much the program has written to each stream.
+    ///
+    /// # Errors
+    /// If the copies cannot be read.
+    pub fn lengths(&self) -> io::Result<[u64; 2]> {
+        Ok([self.word(0, LENGTH_AT)?.min(BYTES_MAX), self.word(1, LENGTH_AT)?.min(BYTES_MAX)])
+    }
+
+    fn word(&self, index: usize, offset: u64) -> io::Result<u64> {
+        let mut word = [0; size_of::<u64>()];
+        self.copies[index].read_exact_at(&mut word, offset)?;
+        Ok(u64::from_le_bytes(word))
+    }
+
+    /// What the program has written to the stream with this index; `None` if a part of that is unknown.
+    fn read(&self, index: usize) -> io::Result<Option<Vec<u8>>> {
+        if self.word(index, HAS_GAP_AT)? != 0 {
+            return Ok(None);
+        }
+        let mut text = vec![0; self.lengths()?[index] as usize];
+        self.copies[index].read_exact_at(&mut text, 0)?;
+        Ok(Some(text))
+    }
+
+    fn varying(&self, format: u32) -> Varying {
+        Varying { words: self.varying.clone(), ignores_all_blanks: Quirks::of(format).ignores_output_blanks }
+    }
+
+    /// Stores the hashes in the trace.
+    ///
+    /// # Errors
+    /// If they cannot be written.
+    pub fn store(&self) -> io::Result<()> {
+        let varying = self.varying(FORMAT_VERSION);
+        for (index, path) in self.hashes.iter().enumerate() {
+            let Some(text) = self.read(index)? else { continue };
             let mut words: Vec<u32> = lines(&text).flat_map(|line| varying.hashes(line)).collect();
             words.push(checksum(&words));
-            let mut file = NamedTempFile::new_in(folder)?;
+            let mut file = NamedTempFile::new_in(path.parent().expect("the file is in a folder"))?;
             file.write_all(&words.into_iter().flat_map(u32::to_le_bytes).collect::<Vec<u8>>())?;
-            file.persist(folder.join(name))?;
+            file.persist(path)?;
         }
         Ok(())
     }
 
-    /// Describes the first difference from the recording in `folder`, which is in this `format`.
+    /// Describes the first difference from the recording, which is in this `format`.
     ///
     /// # Errors
     /// If the copies or the recorded hashes cannot be read.
-    pub fn difference(self, rank: &Rank, folder: &Path, format: u32, extent: Extent) -> io::Result<Option<String>> {
-        let varying = Varying::of_this_launch(format);
+    pub fn difference(&self, format: u32, extent: Extent) -> io::Result<Option<String>> {
+        let varying = self.varying(format);
         let count = if extent == Extent::Start { 1 } else { STREAMS.len() };
-        for (number, (name, stream)) in STREAMS.into_iter().enumerate().take(count) {
-            let stored = match fs::read(folder.join(name)) {
-                // The trace is older than format 17, or the launcher killed its recorder.
+        for (number, (path, stream)) in self.hashes.iter().zip(STREAMS).enumerate().take(count) {
+            let stored = match fs::read(path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 stored => stored?,
             };
             let mut words: Vec<u32> = stored.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
             if words.pop() != Some(checksum(&words)) {
-                let path = folder.join(name);
                 let cause = format!("{} is damaged; restore it, or add --allow-other-data", path.display());
                 return Err(io::Error::new(io::ErrorKind::InvalidData, cause));
             }
-            let extent = if extent == Extent::Recorded && name == STREAMS[0].0 { Extent::All } else { extent };
-            if let Some((index, what)) = compare(words.as_chunks().0, &self.read(rank, number)?, &varying, extent) {
+            let extent = if extent == Extent::Recorded && number == 0 { Extent::All } else { extent };
+            let Some(text) = self.read(number)? else { continue };
+            if let Some((index, what)) = compare(words.as_chunks().0, &text, &varying, extent) {
                 return Ok(Some(format!("line {} of its {stream} {what}", index + 1)));
             }
         }
@@ -123,11 +187,6 @@ impl Printed {
 
 fn checksum(words: &[u32]) -> u32 {
     words.iter().fold(1, |hash, &word| mix(hash, word.into()))
-}
-
-/// How much the rank has written.
-fn bytes(rank: &Rank) -> u64 {
-    rank.output_copies.iter().map(OutputCopy::bytes).sum()
 }
 
 fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
@@ -146,7 +205,7 @@ fn compare(recorded: &[Hashes], text: &[u8], varying: &Varying, extent: Extent) 
         remove_matched(&mut missing, |index| recorded[index][kind], of_replay);
         remove_matched(&mut further, |index| hashes[index][kind], of_recording);
     }
-    let is_at_limit = text.len() as u64 == OUTPUT_BYTES_MAX;
+    let is_at_limit = text.len() as u64 == BYTES_MAX;
     if matches!(extent, Extent::Start | Extent::StartOfBoth) || is_at_limit {
         // The last line of either run may be incomplete. That of the recording is then the start of a replayed line.
         let mut candidates = further.iter().take(CANDIDATES_MAX);
@@ -178,7 +237,7 @@ fn remove_matched(lines: &mut Vec<usize>, hash_of: impl Fn(usize) -> u32, others
     });
 }
 
-/// The words that belong to one launch: the host's name, and values of the launcher's variables such as a job's id.
+/// The words that belong to one launch: the host's name, and values such as a job's id.
 struct Varying {
     words: BTreeSet<Vec<u8>>,
     /// See [`Quirks::ignores_output_blanks`].
@@ -186,20 +245,6 @@ struct Varying {
 }
 
 impl Varying {
-    fn of_this_launch(format: u32) -> Self {
-        /// Shorter values, such as ranks, would hide differences in the program's own numbers.
-        const VALUE_BYTES_MIN: usize = 5;
-        let host = rustix::system::uname().nodename().to_bytes().to_vec();
-        let short_host = host.split(|&byte| byte == b'.').next().unwrap_or_default().to_vec();
-        let mut words = BTreeSet::from([host, short_host]);
-        for (name, value) in launch::own_environment() {
-            if has_prefix(&name, &LAUNCHER_PREFIXES) && value.len() >= VALUE_BYTES_MIN {
-                words.insert(value.into_encoded_bytes());
-            }
-        }
-        Self { words, ignores_all_blanks: Quirks::of(format).ignores_output_blanks }
-    }
-
     /// Whether `wanted` are the hashes of an incomplete line with which `line` begins.
     fn has_start(&self, line: &[u8], wanted: Hashes) -> bool {
         /// Each start is searched anew for varying words, so only this many bytes are.
