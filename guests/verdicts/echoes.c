@@ -19,5 +19,6 @@ int main(int argc, char **argv) {
     if (strcmp(way, "stderr") == 0) fputs(line, stderr);
     if (strcmp(way, "writev") == 0) return writev(1, pieces, 2) < 0;
     if (strcmp(way, "child") == 0) return system("cat input");
+    if (strcmp(way, "ids") == 0) printf("process %d: %s", getpid(), line);
     return 0;
 }

@@ -196,7 +196,7 @@ fn repeated_replays_that_differ_are_reported() {
         "#include <stdio.h>\n#include <unistd.h>\nint main(void) { printf(\"%d\\n\", getpid()); return 0; }",
     );
     sandbox.relive(["record", "--order-only", "-q", "./clock"]);
-    let repeated = sandbox.relive(["replay", "--allow-other-data", "--repeat", "2"]);
+    let repeated = sandbox.relive(["replay", "--repeat", "2"]);
     assert_eq!(repeated.status, Some(125));
     assert!(repeated.stderr.starts_with("relive: replay 2 of 2 differs from the first"), "{}", repeated.stderr);
 }

@@ -38,8 +38,8 @@ fn other_data_diverges_but_the_order_of_a_map_does_not() {
     site.write("answered", "80");
     // This reply has the same short checksum as the recorded one.
     expect_message(&site.run("relive replay T").expect_code(125), &["a reply for /board.Board/Maps has other data"]);
-    site.run("relive locks T").expect_code(125);
-    site.run("relive locks T --allow-other-data").expect_code(0);
+    site.run("relive locks --run-again T").expect_code(125);
+    site.run("relive locks --run-again T --allow-other-data").expect_code(0);
     assert_eq!(site.run("relive replay T --allow-other-data").expect_code(0).text(), recorded.text());
 }
 
@@ -71,7 +71,7 @@ fn a_mutex_orders_streams_and_calls() {
     counts.sort_unstable();
     assert_eq!(counts, (0..48).collect::<Vec<_>>());
     site.expect_replays(&recorded, 2);
-    assert!(site.run("relive locks T").expect_code(0).text().contains("No deadlock"));
+    assert!(site.run("relive locks --run-again T").expect_code(0).text().contains("No deadlock"));
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn locks_after(case: &str, end: &str, code: i32) -> String {
     let site = with_board("one", &format!("./program {case} a & echo $! > client.pid; wait"));
     let record = "$RECORD T -- sh run.sh & until [ -e hangs ] && [ -s client.pid ]; do sleep 0.01; done";
     site.run(&format!("{record}; {end} kill $!; wait $!; kill $(cat *.pid); true")).expect_code(0);
-    site.run("relive locks T").expect_code(code).text()
+    site.run("relive locks --run-again T").expect_code(code).text()
 }
 
 #[test]

@@ -14,7 +14,8 @@ fn the_store_lists_replays_and_removes_a_trace() {
     assert_eq!(repeated.text(), recorded);
     expect_message(&repeated, &["3 replays, same output"]);
     let quiet = site.run("relive replay -q").expect_code(0);
-    assert_eq!(quiet.text() + &quiet.stderr, "");
+    assert_eq!((quiet.text(), quiet.stderr.lines().count()), (String::new(), 1));
+    expect_message(&quiet, &["files, sockets", "are real"]);
     assert!(site.run("relive stats").expect_code(0).text().contains("\n13 accesses to shared objects"));
     let dumped = site.json("relive dump --json --thread 0 --from 1");
     assert_eq!(dumped["tapes"][0]["records"], serde_json::json!([{"index": 1, "record": "read", "version": 4}]));
@@ -27,7 +28,8 @@ fn redacted_variables_come_from_the_replay() {
     site.run("TOKEN=hunter2 KEPT=1 $RECORD T --redact-env TOKEN -- sh -c 'echo $TOKEN $KEPT; ./objects readers'")
         .expect_code(0);
     site.run("grep -r hunter2 T").expect_code(1);
-    assert!(site.run("TOKEN=other relive replay T").expect_code(0).text().starts_with("other 1\n"));
+    site.run("TOKEN=hunter2 relive replay T").expect_code(0);
+    assert!(site.run("TOKEN=other relive replay T").expect_code(125).text().starts_with("other 1\n"));
 }
 
 #[test]

@@ -26,7 +26,7 @@ const REST_FACTOR: u32 = 50;
 /// If the copies cannot be created.
 pub fn printed_by_rank(folder: &Path) -> io::Result<Option<Printed>> {
     let of_launcher = launch::own_environment().into_iter().filter(|(name, _)| has_prefix(name, &LAUNCHER_PREFIXES));
-    Ok(Printed::new(folder, None)?.map(|printed| printed.with_varying(of_launcher.map(|(_, value)| value))))
+    Ok(Printed::new(folder, None)?.map(|printed| printed.of_rank(of_launcher.map(|(_, value)| value))))
 }
 
 /// The output of a rank that is being recorded.

@@ -4,7 +4,7 @@
 //! text, which could hold redacted values. One hash is that of the line itself. The other leaves out the words that differ
 //! between runs of a correct program. Lines may come in another order, because nothing orders the threads' `write` calls.
 
-use relive_output_copy::{BYTES_MAX, FILE_BYTES, HAS_GAP_AT, LENGTH_AT, Paths, VARIABLE};
+use relive_output_copy::{BYTES_MAX, FILE_BYTES, HAS_GAP_AT, IDS_AT, IDS_BYTES, LENGTH_AT, Paths, VARIABLE};
 use relive_processes::procfs;
 use relive_sys::linux::syscall::file_limit;
 use relive_trace::Quirks;
@@ -57,6 +57,8 @@ pub struct Printed {
     hashes: [PathBuf; 2],
     /// The words that belong to one launch.
     varying: BTreeSet<Vec<u8>>,
+    /// The ids of the program's processes and threads are such words too.
+    ids_vary: bool,
 }
 
 impl Printed {
@@ -80,16 +82,21 @@ impl Printed {
         let hashes = FILES.map(|name| folder.join(part.map_or(name.to_owned(), |part| format!("{part}.{name}"))));
         let host = rustix::system::uname().nodename().to_bytes().to_vec();
         let short_host = host.split(|&byte| byte == b'.').next().unwrap_or_default().to_vec();
-        Ok(Some(Self { copies: [create()?, create()?], hashes, varying: BTreeSet::from([host, short_host]) }))
+        Ok(Some(Self {
+            copies: [create()?, create()?],
+            hashes,
+            varying: BTreeSet::from([host, short_host]),
+            ids_vary: true,
+        }))
     }
 
-    /// Lets these `values`, such as the id of a job, differ between the recording and a replay.
+    /// For an MPI rank, whose replay gets the recorded process ids. These `values`, such as the id of the job, may differ.
     #[must_use]
-    pub fn with_varying(mut self, values: impl Iterator<Item = OsString>) -> Self {
+    pub fn of_rank(mut self, values: impl Iterator<Item = OsString>) -> Self {
         /// Shorter values, such as ranks, would hide differences in the program's own numbers.
         const VALUE_BYTES_MIN: usize = 5;
         self.varying.extend(values.filter(|value| value.len() >= VALUE_BYTES_MIN).map(OsString::into_encoded_bytes));
-        self
+        Self { ids_vary: false, ..self }
     }
 
     /// Whether the trace has hashes. An older one does not, nor one whose recorder was killed.
@@ -137,8 +144,14 @@ impl Printed {
         Ok(Some(text))
     }
 
-    fn varying(&self, format: u32) -> Varying {
-        Varying { words: self.varying.clone(), ignores_all_blanks: Quirks::of(format).ignores_output_blanks }
+    fn varying(&self, index: usize, format: u32) -> io::Result<Varying> {
+        let mut ids = vec![0u8; if self.ids_vary { IDS_BYTES } else { 0 }];
+        self.copies[index].read_exact_at(&mut ids, IDS_AT)?;
+        let mut words = self.varying.clone();
+        for (at, byte) in ids.into_iter().enumerate().filter(|&(_, byte)| byte != 0) {
+            words.extend((0..8).filter(|bit| byte >> bit & 1 != 0).map(|bit| (at * 8 + bit).to_string().into_bytes()));
+        }
+        Ok(Varying { words, ignores_all_blanks: Quirks::of(format).ignores_output_blanks })
     }
 
     /// Stores the hashes in the trace.
@@ -146,9 +159,9 @@ impl Printed {
     /// # Errors
     /// If they cannot be written.
     pub fn store(&self) -> io::Result<()> {
-        let varying = self.varying(FORMAT_VERSION);
         for (index, path) in self.hashes.iter().enumerate() {
             let Some(text) = self.read(index)? else { continue };
+            let varying = self.varying(index, FORMAT_VERSION)?;
             let mut words: Vec<u32> = lines(&text).flat_map(|line| varying.hashes(line)).collect();
             words.push(checksum(&words));
             let mut file = NamedTempFile::new_in(path.parent().expect("the file is in a folder"))?;
@@ -163,7 +176,6 @@ impl Printed {
     /// # Errors
     /// If the copies or the recorded hashes cannot be read.
     pub fn difference(&self, format: u32, extent: Extent) -> io::Result<Option<String>> {
-        let varying = self.varying(format);
         let count = if extent == Extent::Start { 1 } else { STREAMS.len() };
         for (number, (path, stream)) in self.hashes.iter().zip(STREAMS).enumerate().take(count) {
             let stored = match fs::read(path) {
@@ -177,6 +189,7 @@ impl Printed {
             }
             let extent = if extent == Extent::Recorded && number == 0 { Extent::All } else { extent };
             let Some(text) = self.read(number)? else { continue };
+            let varying = self.varying(number, format)?;
             if let Some((index, what)) = compare(words.as_chunks().0, &text, &varying, extent) {
                 return Ok(Some(format!("line {} of its {stream} {what}", index + 1)));
             }

@@ -13,7 +13,6 @@ use core::mem::offset_of;
 use core::ops::Range;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use core::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize};
-use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::constants::open::S_IFMT;
 use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::{COPY_FILE_RANGE, LSEEK, SENDFILE, SPLICE, WRITE, WRITEV};
@@ -21,11 +20,15 @@ use relive_sys::linux::syscall::number::{COPY_FILE_RANGE, LSEEK, SENDFILE, SPLIC
 /// How many bytes of each stream a replay compares.
 pub const BYTES_MAX: u64 = 64 << 20;
 /// The size of a stream's file.
-pub const FILE_BYTES: u64 = BYTES_MAX + PAGE as u64;
+pub const FILE_BYTES: u64 = BYTES_MAX + size_of::<Tail>() as u64;
 /// The offset of the word that says how many bytes, up to the first unfinished write, the program has printed.
 pub const LENGTH_AT: u64 = BYTES_MAX + offset_of!(Tail, whole) as u64;
 /// The offset of the word that is not zero if the program has printed bytes that could not be copied.
 pub const HAS_GAP_AT: u64 = BYTES_MAX + offset_of!(Tail, has_gap) as u64;
+/// The offset of a bitmap with the ids of the program's processes, and of its threads that have printed.
+pub const IDS_AT: u64 = BYTES_MAX + offset_of!(Tail, ids) as u64;
+/// The bytes of that bitmap, which has room for Linux's `PID_MAX_LIMIT`.
+pub const IDS_BYTES: usize = (4 << 20) / 8;
 /// The bytes of a terminated path in [`Paths`].
 pub const PATH_BYTES: usize = 32;
 
@@ -39,7 +42,7 @@ pub type Paths = [[AtomicU8; PATH_BYTES]; 2];
 /// The end of a stream's file.
 ///
 /// No writer waits for another, because a signal handler may write too, and a process may be killed at any moment.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 #[repr(C)]
 pub struct Tail {
     reserved: AtomicU64,
@@ -49,9 +52,17 @@ pub struct Tail {
     has_gap: AtomicU64,
     /// The inodes of the standard output and standard error with which the first process has started.
     outer_inodes: [AtomicU64; 2],
+    ids: [AtomicU8; IDS_BYTES],
 }
 
 impl Tail {
+    /// Messages such as that of a panic in Rust name the caller's ids, which differ in each run.
+    fn note_ids(&self) {
+        for id in [syscall::getpid(), syscall::gettid()] {
+            self.ids[id as usize / 8 % IDS_BYTES].fetch_or(1 << (id % 8), Relaxed);
+        }
+    }
+
     /// Reserves the next `bytes` of the file, and lets `fill` write those of them that are below the limit.
     fn append(&self, bytes: u64, fill: impl FnOnce(Range<usize>)) {
         let start = self.reserved.fetch_add(bytes, SeqCst);
@@ -84,9 +95,10 @@ pub fn is_wanted(paths: &Paths) -> bool {
     paths[0][0].load(Relaxed) != 0
 }
 
-/// Notes where the first process's output goes. Each process calls this at its start.
+/// Notes the process's id, and where the first process's output goes. Each process calls this at its start.
 pub fn start(paths: &Paths) {
     with_tails(paths, |tail| {
+        tail.note_ids();
         for (descriptor, inode) in (1..).zip(&tail.outer_inodes) {
             let own = syscall::file_identity(descriptor).map_or(u64::MAX, |identity| identity[1]);
             let _ = inode.compare_exchange(0, own, Relaxed, Relaxed);
@@ -102,11 +114,13 @@ pub fn give_up(paths: &Paths) {
 /// Maps only the tails, for a moment. A `pwrite` there would count against the program's limit on file size.
 fn with_tails(paths: &Paths, visit: impl Fn(&Tail)) {
     for file in (0..paths.len()).filter_map(|stream| open(paths, stream)) {
-        if let Ok(address) = usize::try_from(syscall::mmap(PAGE, syscall::MAP_SHARED, file.cast_signed(), BYTES_MAX)) {
+        if let Ok(address) =
+            usize::try_from(syscall::mmap(size_of::<Tail>(), syscall::MAP_SHARED, file.cast_signed(), BYTES_MAX))
+        {
             // SAFETY: the new mapping has the tail, and `visit` cannot keep the reference.
             unsafe {
                 visit(&*(address as *const Tail));
-                syscall::munmap(address, PAGE);
+                syscall::munmap(address, size_of::<Tail>());
             }
         }
         syscall::close(file);
@@ -133,6 +147,7 @@ pub unsafe fn copy(paths: &Paths, number: usize, arguments: &[usize; 3], result:
     if tail.whole.load(Relaxed) >= BYTES_MAX || tail.is_inner_pipe(descriptor) {
         return;
     }
+    tail.note_ids();
     // SAFETY: no other writer has this part of the mapping. The kernel has just read or written what the arguments point to.
     tail.append(result as u64, |room| unsafe {
         let room = core::slice::from_raw_parts_mut(start.add(room.start), room.len());
@@ -201,7 +216,8 @@ mod tests {
 
     #[test]
     fn a_copy_ends_before_an_unfinished_write_and_at_the_limit() {
-        let tail = Tail::default();
+        // SAFETY: a tail has only atomic integers.
+        let tail = unsafe { Box::<Tail>::new_zeroed().assume_init() };
         tail.append(2, |range| assert_eq!(range, 0..2));
         tail.append(3, |_| {
             tail.append(4, |range| assert_eq!(range, 5..9));

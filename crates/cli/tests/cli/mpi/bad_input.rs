@@ -8,8 +8,9 @@ use relive_testing::timed::TOOL_FAILED;
 /// Runs `line`, which must fail with exactly one message besides those that announce a job.
 fn refused(site: &Site, line: &str, part: &str) {
     let ended = site.run(line).expect_code(TOOL_FAILED);
-    let is_error =
-        |line: &&str| !["replaying ", "recording ", "recorded to "].iter().any(|start| line.starts_with(start));
+    let is_error = |line: &&str| {
+        !["running ", "replaying ", "recording ", "recorded to "].iter().any(|start| line.starts_with(start))
+    };
     let errors: Vec<_> = messages(&ended).into_iter().filter(is_error).collect();
     assert!(matches!(errors[..], [error] if error.contains(part)), "{line}: {}", ended.stderr);
 }

@@ -42,14 +42,11 @@ fn a_default_recording_stays_parallel_and_warns_once_without_debug_information()
 }
 
 #[test(full)]
-fn threads_that_diverge_from_the_inputs_let_the_job_run_again() {
+fn openmp_threads_that_diverge_from_the_inputs_replay_on_the_library() {
     let site = Mpi::Open.site_with("mpi/other_branch.c -fopenmp").with_variable("OMP_NUM_THREADS", "2");
     site.run("relive record -o T -- $MPIRUN -n 1 ./guest").expect_code(0);
-    let again = site.run("relive replay T").expect_code(0);
-    expect_message(&again, &["on the real MPI library, because its threads do not replay from the inputs"]);
-    assert_eq!(again.text(), "0 entries\n");
-    let at_once = site.run("relive replay T").expect_code(0);
-    assert_eq!((at_once.text(), messages(&at_once).len()), (again.text(), 1), "{}", at_once.stderr);
+    expect_message(&site.run("relive replay T").expect_code(125), &["relive replay --run-again"]);
+    assert_eq!(site.run("relive replay --run-again T").expect_code(0).text(), "0 entries\n");
 }
 
 fn constructs_of_gcc_replay(mpi: Mpi) {
@@ -123,7 +120,7 @@ fn a_race_between_openmp_threads_is_found_from_an_order_trace() {
     for compiler in ["gcc", "clang"] {
         let site = site(Mpi::Mpich, compiler, "-O1");
         site.run("relive record --order-only -o T -- $MPIRUN -n 2 ./guest unread-race").expect_code(0);
-        let found = site.run("relive races --rank 1 T").expect_code(66).text();
+        let found = site.run("relive races --run-again --rank 1 T").expect_code(66).text();
         let found = found.split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(found.contains(&place) || found.contains(&place.replace("writes", "reads")), "{compiler}: {found}");
     }

@@ -18,7 +18,7 @@ fn check(site: &Site, command: &str) -> String {
     let replayed = site.run("relive replay --rank 0,1,2 T").expect_code(0);
     assert_eq!((replayed.text(), messages(&replayed)), (second.clone(), vec![]), "{command} from its inputs");
     for number in 1..=repetitions(1, REPLAYS_LONG) {
-        for (replay, recorded) in [("relive replay O", &first), ("relive replay --allow-rebuilt T", &second)] {
+        for (replay, recorded) in [("relive replay O", &first), ("relive replay --run-again T", &second)] {
             let replayed = site.run(replay).expect_code(0);
             assert_eq!(&replayed.text(), recorded, "replay {number} of {command}: {}", replayed.line);
             expect_message(&replayed, &["reads and writes its files again"]);

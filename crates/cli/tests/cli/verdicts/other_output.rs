@@ -8,7 +8,7 @@ const BUILD: &str = "gcc -I \"$REPOSITORY\"/crates/sync/include -o guest \"$GUES
 fn other_output_is_a_divergence(option: &str) {
     let site = Site::new();
     site.run(BUILD).expect_code(0);
-    for way in ["stdio", "stderr", "writev", "child"] {
+    for way in ["stdio", "stderr", "writev", "child", "ids"] {
         site.run(&format!("echo first >input; relive record {option} -o {way} ./guest {way} >/dev/null"))
             .expect_code(0);
         for flags in ["", "-q", "--repeat 2"] {

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 const UNKNOWN: &str =
     "unknown; an order trace lacks the files that a job reads, which `relive record --messages` stores";
 const UNKNOWN_OF_PROGRAM: &str =
-    "unknown; the trace lacks the program's inputs, such as files, clocks and process ids, and any data races";
+    "unknown; the trace lacks the program's inputs, such as files and clocks, and the outcome of any data race";
 const UNKNOWN_WITH_THREADS: &str = "unknown; an order trace lacks the files that a job reads, and the order of some \
     accesses of this rank's threads; `relive record --level serial` stores both";
 const OTHER_DATA: &str = "unknown; an order trace lacks the files that a job reads, and compares any addresses and \
