@@ -3,8 +3,9 @@
 //! A runtime exports one function, [`SYMBOL`], of the type [`Lookup`]. A library calls it once, before `main`, with
 //! [`VERSION`]. If the symbol is absent, the program runs without relive and the library does not use this interface.
 //!
-//! Programs compile these types in, so a released version never changes: add a version instead, and keep serving the
-//! old ones. `crates/sync/include/relive.h` declares the same types for C.
+//! A stored trace replays a program that has these types compiled in. So a released version never changes, and a runtime
+//! serves it as long as it replays such traces: add a version instead. `crates/sync/include/relive.h` declares the same
+//! types for C.
 #![no_std]
 
 #[cfg(feature = "client")]
@@ -130,11 +131,10 @@ pub struct Rpc {
     pub diverge: unsafe extern "C" fn(text: Slice) -> !,
 }
 
-/// The name of a runtime's [`RpcExtension`], which is a static. It is optional, so that it needs no new [`VERSION`].
+/// The name of a runtime's [`RpcExtension`], which is a static. A relive has it from trace format 17 on.
 pub const RPC_EXTENSION_SYMBOL: &CStr = c"relive_rpc_extension";
 
-/// Further functions for RPC processors. Only a relive that has them knows the RPC records of format 17, and the events
-/// after [`RpcEvent::Join`].
+/// Further functions for RPC processors.
 #[derive(Debug)]
 #[repr(C)]
 pub struct RpcExtension {

@@ -4,10 +4,10 @@
 //! primitives. Only their number is stored. relive compares it to know when a replayed processor has done everything.
 
 use crate::check::Fields;
-use crate::lock;
 use crate::plan::{Plan, paced_mark};
 use crate::task::Task;
-use relive_interface::{LogRpcEvent, Mode, Recorded, Rpc, RpcEvent, RpcExtension, Slice, Tape};
+use crate::{Error, lock};
+use relive_interface::{Interface, LogRpcEvent, Mode, Recorded, Rpc, RpcEvent, RpcExtension, Slice, Tape};
 use relive_tape::rpc::{Check, Encoder, Note, Record, RequestId, TaskId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Display;
@@ -21,8 +21,7 @@ pub(crate) struct Journal {
     /// What the recording holds, if this is a replay.
     pub(crate) plan: Option<Plan>,
     runtime: &'static Rpc,
-    /// Absent under an older relive, which could not read the records of format 17.
-    pub(crate) extension: Option<&'static RpcExtension>,
+    extension: &'static RpcExtension,
     /// Present if this replay collects an event log for the timeline.
     event_log: Option<LogRpcEvent>,
     writer: Mutex<Writer>,
@@ -67,12 +66,13 @@ impl Writer {
 
 impl Journal {
     /// Opens the processor's tape. Returns `None` unless relive runs the program at the library level.
-    pub(crate) fn open(name: &str) -> Option<&'static Self> {
-        let interface = relive_interface::runtime()?;
-        let runtime = interface.rpc?;
+    pub(crate) fn open(name: &str) -> Result<Option<&'static Self>, Error> {
+        let Some(&Interface { mode, rpc: Some(runtime), .. }) = relive_interface::runtime() else { return Ok(None) };
+        let extension = relive_interface::rpc_extension().ok_or(Error::OldRelive)?;
         // SAFETY: the name outlives the call.
         let tape = unsafe { (runtime.open)(Slice::new(name.as_bytes())) };
-        let plan = (interface.mode == Mode::Replay).then(|| Plan::new(name, &recorded_processors(runtime)));
+        let is_checked = !(extension.allows_other_data)();
+        let plan = (mode == Mode::Replay).then(|| Plan::new(name, &recorded_processors(runtime), is_checked));
         let writer = Writer {
             tape,
             encoder: Encoder::default(),
@@ -86,7 +86,6 @@ impl Journal {
             waits: BTreeMap::new(),
         };
         let (name, event_log) = (name.to_owned().leak(), relive_interface::rpc_event_log());
-        let extension = relive_interface::rpc_extension();
         let journal = Self {
             name,
             plan,
@@ -97,9 +96,9 @@ impl Journal {
             background: 0.into(),
             spawned: Mutex::default(),
         };
-        journal.event(extension.and(Some(&Record::Check(Check::Begin))));
+        journal.event(Some(&Record::Check(Check::Begin)));
         // Handlers and calls may outlive the `Processor`, and the tape lasts until the process ends.
-        Some(Box::leak(Box::new(journal)))
+        Ok(Some(Box::leak(Box::new(journal))))
     }
 
     /// Lets `change` encode records and count events, and passes both to the runtime.
@@ -123,10 +122,13 @@ impl Journal {
 
     /// Replaces a field that an earlier [`Journal::update`] has appended.
     pub(crate) fn overwrite(&self, writer: &mut Writer, offset: usize, bytes: &[u8]) {
-        if let Some(extension) = self.extension {
-            // SAFETY: as in `update`.
-            unsafe { (extension.overwrite)(writer.tape, offset, Slice::new(bytes)) };
-        }
+        // SAFETY: as in `update`.
+        unsafe { (self.extension.overwrite)(writer.tape, offset, Slice::new(bytes)) };
+    }
+
+    /// Whether this replay accepts messages that differ from the recording.
+    pub(crate) fn allows_other_data(&self) -> bool {
+        (self.extension.allows_other_data)()
     }
 
     pub(crate) fn count_event(&self) {
@@ -192,9 +194,7 @@ impl Journal {
 
     /// Describes an event for the timeline, if one is wanted. `texts` are as [`LogRpcEvent`] defines them.
     pub(crate) fn log(&self, event: RpcEvent, texts: std::fmt::Arguments<'_>) {
-        if let Some(log) = self.event_log
-            && (self.extension.is_some() || event as u32 <= RpcEvent::Join as u32)
-        {
+        if let Some(log) = self.event_log {
             let (texts, writer) = (texts.to_string(), lock(&self.writer));
             // SAFETY: as in `update`.
             unsafe { log(writer.tape, event, Slice::new(texts.as_bytes())) };
@@ -209,11 +209,9 @@ impl Journal {
 
     /// Tells the user of a difference that does not end the replay.
     pub(crate) fn warn(&self, what: impl Display) {
-        if let Some(extension) = self.extension {
-            let text = format!("processor `{}`: {what}", self.name);
-            // SAFETY: the text outlives the call.
-            unsafe { (extension.warn)(Slice::new(text.as_bytes())) };
-        }
+        let text = format!("processor `{}`: {what}", self.name);
+        // SAFETY: the text outlives the call.
+        unsafe { (self.extension.warn)(Slice::new(text.as_bytes())) };
     }
 
     /// Ends the replay.

@@ -107,11 +107,11 @@ impl<T: ?Sized> Mutex<T> {
     fn recorded_task(&self) -> Option<Arc<Task>> {
         let journal = main_journal()?;
         match Context::current() {
-            Context::Task(task) if journal.extension.is_some() => return Some(task),
+            Context::Task(task) => return Some(task),
             // Its request has been reported.
             Context::Unrecorded => {}
-            _ if self.is_reported.swap(true, Ordering::Relaxed) => {}
-            _ => journal.store(&Record::Unrecorded("relive_rpc::Mutex".to_owned())),
+            Context::Foreign if self.is_reported.swap(true, Ordering::Relaxed) => {}
+            Context::Foreign => journal.store(&Record::Unrecorded("relive_rpc::Mutex".to_owned())),
         }
         None
     }

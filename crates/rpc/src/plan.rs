@@ -108,10 +108,9 @@ impl Notes {
 }
 
 impl Plan {
-    /// The plan of the processor with this name.
-    pub(crate) fn new(name: &str, recordings: &[Recording]) -> Self {
+    /// The plan of the processor with this name. If `is_checked`, it has the checksums of the messages too.
+    pub(crate) fn new(name: &str, recordings: &[Recording], is_checked: bool) -> Self {
         let mut plan = Self::default();
-        let is_checked = relive_interface::rpc_extension().is_some_and(|it| !(it.allows_other_data)());
         let mut cuts = HashMap::new();
         for recording in recordings {
             let is_own = recording.name == name;

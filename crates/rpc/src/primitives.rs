@@ -254,7 +254,7 @@ pub async fn timeout<F: Future>(limit: Duration, future: F) -> Result<F::Output,
 /// A future has a result in the replay, although its time limit expired in the recording. It may have taken that from a
 /// channel, where the task would never see it.
 fn report_lost_result(task: &Task, number: u64) {
-    if task.journal.extension.is_some_and(|extension| (extension.allows_other_data)()) {
+    if task.journal.allows_other_data() {
         return;
     }
     let difference = format!(
@@ -263,7 +263,7 @@ fn report_lost_result(task: &Task, number: u64) {
         task.id
     );
     // An older tape cannot keep back the messages of a stream, and has replayed like this.
-    if task.journal.is_paced() && task.journal.extension.is_some() {
+    if task.journal.is_paced() {
         task.journal.diverge(format_args!("{difference}; --allow-other-data accepts this"));
     }
     task.journal.warn(difference);

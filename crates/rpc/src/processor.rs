@@ -26,6 +26,11 @@ pub enum Error {
         "`{0}` cannot name an entry point: each needs its own name of letters, digits, dots, hyphens or underscores"
     )]
     EntryName(String),
+    /// The program runs under a relive that cannot read the records of this library.
+    #[error(
+        "this relive is too old for the program's relive-rpc, which needs trace format 17; use relive 0.4 or later"
+    )]
+    OldRelive,
     /// An address is invalid, or the server has failed.
     #[error(transparent)]
     Transport(#[from] tonic::transport::Error),
@@ -46,12 +51,13 @@ impl Processor {
     /// Makes this process the processor `name`. Under relive, a name that is taken ends the run with an error.
     ///
     /// # Errors
-    /// [`Error::Name`] unless the name has 1 to 48 letters, digits, dots, hyphens or underscores.
+    /// [`Error::Name`] unless the name has 1 to 48 letters, digits, dots, hyphens or underscores, and
+    /// [`Error::OldRelive`] under a relive whose trace format is older than 17.
     pub fn new(name: &str) -> Result<Self, Error> {
         if !relive_tape::is_valid_name(name) {
             return Err(Error::Name(name.to_owned()));
         }
-        let journal = Journal::open(name);
+        let journal = Journal::open(name)?;
         Ok(Self { name: name.to_owned(), main: journal.map(Task::main), entries: Arc::new(Entries::new(journal)) })
     }
 

@@ -35,9 +35,6 @@ pub(super) struct Place {
 pub(crate) fn begin(journal: &'static Journal, entry: Option<&str>, method: &str, request: &RequestId) -> Checkers {
     journal.update(|writer| {
         writer.exchange(entry, method, request);
-        if journal.extension.is_none() {
-            return [None, None];
-        }
         let shorts_at = writer.encode(&Record::Check(Check::Bodies([0; 2]))) - 2;
         let totals = writer.fields.methods.get(method).copied().unwrap_or_else(|| {
             let end = writer.encode(&Record::Check(Check::Totals(Default::default())));

@@ -36,7 +36,7 @@ pub(super) fn start<F: Future<Output = Result<Response, Status>> + Send + 'stati
         let response = classify(result, &recorder.call.task).map_err(|status| recorder.fail(&status))?;
         let journal = recorder.call.task.journal;
         let mut checker = None;
-        if !has_layer && journal.extension.is_some() {
+        if !has_layer {
             [_, checker] = check::begin(journal, None, uri.path(), &recorder.call.id);
         }
         if is_trailers_only(&response) {
@@ -82,7 +82,7 @@ impl Recorder {
     fn fail(&mut self, status: &Status) -> Status {
         let stored = headers::store(status);
         let task = &self.call.task;
-        let details = task.journal.extension.and_then(|_| headers::store_details(status, self.call.id.number));
+        let details = headers::store_details(status, self.call.id.number);
         let shown = headers::restore(&stored, details.as_ref());
         if let Some(details) = details {
             task.journal.store(&Record::Details(task.id.clone(), details));
