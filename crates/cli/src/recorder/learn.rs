@@ -12,8 +12,6 @@
 //! Some programs reveal new racing accesses for longer than a user would wait, so learning also stops when several
 //! recordings in a row replay. A recording that diverges reveals only the races before the divergence, and the next one
 //! may reveal more, so learning gives up only after several rounds without a new access.
-//!
-//! Frozen: declared atomics and the serial level have replaced it. It is kept for released flags, and gets fixes only.
 
 use crate::detector::{Settings, run_detector, with_sources};
 use crate::exit::{self, ExitWith};

@@ -3,8 +3,6 @@
 //!
 //! Most other races exist only because these accesses are unordered. Ordering those as well would slow later recordings
 //! down and change nothing.
-//!
-//! Frozen: only `--learn` and the lists of `--learnt` need it. It is kept for those released flags, and gets fixes only.
 
 use super::identify::Identification;
 use super::scratch::{Scratch, take_result_files};

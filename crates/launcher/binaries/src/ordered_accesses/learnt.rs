@@ -5,8 +5,7 @@
 //! of all files, even files that do not exist, because the program may create them. For a file that has been rebuilt,
 //! it also gets the matches in the new build. The cache may be deleted; `--learn` then finds the accesses again.
 //!
-//! Frozen: kept because `--learn`, `--learnt` and their files are released. Declared atomics and the serial level need no
-//! learning. It gets fixes only.
+//! Frozen: kept for stored `--learnt` files. It gets fixes only.
 
 mod builds;
 

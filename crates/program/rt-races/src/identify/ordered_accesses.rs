@@ -6,8 +6,6 @@
 //! acquires the first thread's clock, as it would if the access were ordered. Instructions that still race are listed
 //! for ordering at once. All others that raced in the detection pass are listed separately, in case the former are
 //! already known.
-//!
-//! Frozen: kept for `--learn` and the files and traces that it has made. It gets fixes only.
 
 mod lifetimes;
 

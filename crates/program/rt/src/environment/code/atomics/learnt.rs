@@ -1,6 +1,6 @@
 //! The plain accesses that `--learn` chose to order.
 //!
-//! Frozen: kept for `--learn` and the files and traces that it has made. It gets fixes only.
+//! Frozen: kept for the stored files and traces that `--learn` has made. It gets fixes only.
 
 use crate::state::control;
 use alloc::vec::Vec;
