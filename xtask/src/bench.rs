@@ -22,7 +22,6 @@ mod options;
 mod races;
 mod report;
 mod search;
-mod segments;
 mod serial;
 pub(crate) mod statistics;
 mod timeline;
@@ -127,7 +126,6 @@ pub(crate) fn run(args: &[String]) -> Result<(), Box<dyn Error>> {
         Subject::Debugger => return publish(&folder, "debugger.md", &debugger::measure(&paths, &options, &about)?),
         Subject::Timeline => return publish(&folder, "timeline.md", &timeline::measure(&paths, &options, &about)?),
         // Counts need no repeated runs, so they always go to the repository.
-        Subject::Segments => return segments::run(&paths, &options, &machine, &run::root().join("bench")),
         Subject::Library => return library::run(&paths, &options, &machine, &folder, &target),
         Subject::Mpi => return mpi::run(&paths, &options, &machine, &folder),
         Subject::Races => return publish(&folder, "races.md", &races::measure(&paths, &options, &about, &target)?),

@@ -73,6 +73,7 @@ pub(crate) enum Command {
     /// Write the timeline of a recording for Perfetto, Pajé tools or a spreadsheet
     Export(export::ExportArgs),
     /// Run a program under the binary translator, without recording it
+    #[command(hide = true)]
     Run(run::RunArgs),
     /// Show statistics of a recording
     Stats(stats::StatsArgs),
@@ -172,7 +173,7 @@ mod tests {
 
     #[test]
     fn the_help_of_each_command_ends_with_a_valid_example() {
-        for command in definition().get_subcommands() {
+        for command in definition().get_subcommands().filter(|command| !command.is_hide_set()) {
             let help = command.get_after_help().unwrap().to_string();
             let example = help.lines().last().unwrap().strip_prefix("Example: ").unwrap();
             let words = example.split(' ').take_while(|word| !["|", ">"].contains(word));

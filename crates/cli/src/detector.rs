@@ -37,13 +37,10 @@ pub(crate) type OrInterrupted<T> = std::result::Result<T, u8>;
 
 /// How to run the race detector.
 #[derive(Clone, Copy, Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Settings<'a> {
     pub(crate) allow: Allow,
     pub(crate) suppressions: &'a [PathBuf],
     pub(crate) annotations: &'a [PathBuf],
-    /// Also count segments, for `--segments`.
-    pub(crate) segments: bool,
     /// Where to save the accesses that later recordings should order; `None` for the user's cache.
     pub(crate) learnt: Option<&'a Path>,
     /// The time after which the analysis reports what it has.
@@ -114,7 +111,7 @@ pub(crate) fn quick_report(folder: &Path, settings: &Settings<'_>) -> Option<Rep
 /// The races of the trace in `folder`: those that the last analysis has saved, or else those of a new one. Returns `None`
 /// with a message if the detector cannot run.
 pub(crate) fn saved_or_found(folder: &Path, allow: Allow, quiet: bool) -> Result<Option<SavedRaces>> {
-    if let Some(saved) = SavedRaces::read(folder).filter(SavedRaces::has_positions) {
+    if let Some(saved) = SavedRaces::read(folder) {
         return Ok(Some(saved));
     }
     if !quiet {
@@ -171,7 +168,6 @@ pub(crate) fn analyse_until_stopped(
     let (level, program) = (manifest.level, manifest.program.path.as_path().to_owned());
     let ordered = (level == Level::Atomics).then(|| OrderedAccesses::from_manifest(&manifest.accesses));
     let extras = AnalysisExtras {
-        segments: settings.segments,
         accesses: ordered.is_some(),
         ordering_first: false,
         needs_whole_run: settings.needs_whole_run,

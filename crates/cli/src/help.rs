@@ -48,7 +48,6 @@ const COMMANDS: [(&str, &[&str]); 4] = [
             "completions bash > ~/.local/share/bash-completion/completions/relive",
             "man | man -l -",
             "dump crash --thread 0.1 --from 100",
-            "run --dbi -- ./server",
         ],
     ),
 ];
@@ -66,7 +65,7 @@ const OPTIONS: [(&str, &str); 6] = [
     (
         EXPERT,
         "order-only environment chaos seed spurious-wakeups part learn learnt before-exec stall-timeout ptrace \
-         serve-any-user checkpoint-memory repeat allow-processor allow-other-data dbi serial search segments refresh",
+         serve-any-user checkpoint-memory repeat allow-processor allow-other-data dbi serial search refresh",
     ),
 ];
 
@@ -74,7 +73,7 @@ fn heading(command: &str, option: &str) -> Option<&'static str> {
     match (command, option) {
         // These only qualify an expert option there.
         ("record", "timeout") | ("replay", "time") | ("hunt", "level") => Some(EXPERT),
-        ("races", "suppressions" | "annotations") | ("run" | "trim", "dbi" | "keep-last") => None,
+        ("races", "suppressions" | "annotations") | ("trim", "keep-last") => None,
         _ => OPTIONS.iter().find(|(_, names)| names.split(' ').any(|name| name == option)).map(|group| group.0),
     }
 }

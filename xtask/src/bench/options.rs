@@ -8,7 +8,7 @@ use std::time::Duration;
 pub(super) const USAGE: &str = "\
 usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only NAME]
                          [--relive PATH] [--baseline PATH] [--time SECONDS] [--busy N]
-                         [--debugger | --environment | --library | --mpi | --races | --segments
+                         [--debugger | --environment | --library | --mpi | --races
                           | --atomics | --flaky | --hunt | --log | --long | --search | --serial | --timeline]
 
   --quick       3 runs, 2 threads: a rough estimate with unreliable intervals
@@ -38,8 +38,6 @@ usage: cargo xtask bench [--quick] [--small] [--threads 2,4] [--runs N] [--only 
   --search      measure only relive replay --search, on --runs recordings of each program; --only takes guests, length or real
   --timeline    measure only the event log, the exports, the page and the predictions of critical-path
   --races       compare only the race detector's costs and findings with other tools: 2 threads, 6 runs
-  --segments    count only what a segment-based race detector would store and compare:
-                small sizes, once each, written to bench/
 
 A run of a whole benchmark with at least 3 rounds is written to bench/. Any other run goes to bench/ in the target
 directory. Each benchmark takes between 1 and 60 minutes.
@@ -65,8 +63,6 @@ pub(super) enum Subject {
     Mpi,
     /// The race detector.
     Races,
-    /// The storage that a segment-based race detector would need.
-    Segments,
     /// `relive hunt` and `relive why`.
     Hunt,
     /// Real flaky tests in a loop and in a hunt.
@@ -159,7 +155,6 @@ impl Options {
                 "--time" => time = Some(seconds(value()?)?),
                 "--busy" => options.busy = number(arg, value()?)?,
                 "--races" | "--racy" => options.subject = Subject::Races,
-                "--segments" => options.subject = Subject::Segments,
                 "--log" => options.subject = Subject::Log,
                 "--timeline" => options.subject = Subject::Timeline,
                 "--atomics" => options.subject = Subject::Atomics,
@@ -218,7 +213,6 @@ fn seconds(text: &str) -> Result<Duration, String> {
 
 fn known(name: &str, subject: Subject) -> Result<(), String> {
     let names: Vec<&str> = match subject {
-        Subject::Segments => races::names().collect(),
         Subject::Races => races::programs().map(|program| program.name).collect(),
         Subject::Library => library::PARTS.to_vec(),
         Subject::Long => long::PARTS.to_vec(),

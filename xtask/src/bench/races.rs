@@ -16,11 +16,6 @@ use std::path::Path;
 pub(super) use times::programs;
 use tools::{Build, Peer};
 
-/// The names of the race-free kernels.
-pub(super) fn names() -> impl Iterator<Item = &'static str> {
-    times::PROGRAMS.iter().map(|program| program.name)
-}
-
 /// Measures everything, and returns the report.
 pub(super) fn measure(paths: &Paths, options: &Options, about: &str, target: &Path) -> Result<String, Box<dyn Error>> {
     if let Some(why) = Peer::ALL.into_iter().find_map(Peer::missing) {

@@ -48,10 +48,6 @@ pub(crate) struct RacesArgs {
     allow_processor: bool,
     #[command(flatten)]
     permissions: Permissions,
-    /// Also report how many segments (runs of code between synchronisation operations) a detector would store and
-    /// compare if it kept each one until nothing can race with it
-    #[arg(long)]
-    segments: bool,
     /// Save the accesses that later recordings with --level atomics should order in this file, not in the user's cache
     #[arg(long, value_name = "FILE")]
     learnt: Option<PathBuf>,
@@ -84,7 +80,6 @@ impl RacesArgs {
             allow: self.permissions.allow(self.allow_processor),
             suppressions: &self.suppressions,
             annotations: &self.annotations,
-            segments: self.segments,
             learnt: self.learnt.as_deref(),
             time: self.time,
             needs_whole_run: false,

@@ -1,4 +1,6 @@
 //! `relive run`: runs a program under the binary translator, without recording it.
+//!
+//! The command is hidden. relive's tests use it to check the translator alone.
 
 use crate::embedded;
 use crate::exit::{ExitWith, NOT_EXECUTABLE, with_exit_code};

@@ -1,5 +1,5 @@
-//! Generates `docs/NAME.schema.json` from the types of each `--json` output, and checks that no released key is gone.
-//! `outputs` checks what the binary prints against those files.
+//! Generates `docs/NAME.schema.json` from the types of each `--json` output, and checks that no released key is gone
+//! by accident. `outputs` checks what the binary prints against those files.
 
 mod keys;
 mod outputs;
@@ -78,7 +78,12 @@ fn no_released_key_is_gone() {
     let file = format!("{REPOSITORY}/{RELEASED_KEYS}");
     let released = fs::read_to_string(&file).unwrap();
     let gone: Vec<&str> = released.lines().filter(|&path| !present.contains(path)).collect();
-    assert!(gone.is_empty(), "scripts may read these released keys, so they must stay:\n{}", gone.join("\n"));
+    assert!(
+        gone.is_empty(),
+        "scripts may read these released keys; keep them, or give an upgrade step in CHANGELOG.md and take them out of \
+         {RELEASED_KEYS}:\n{}",
+        gone.join("\n")
+    );
     assert!(released.lines().is_sorted(), "{RELEASED_KEYS} is not sorted");
     if std::env::var_os("RELIVE_RELEASE_KEYS").is_some() {
         fs::write(file, Vec::from_iter(present).join("\n") + "\n").unwrap();

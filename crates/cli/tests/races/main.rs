@@ -18,7 +18,6 @@ mod random_program;
 mod random_trial;
 mod real_programs;
 mod report;
-mod segments;
 mod sources;
 mod speculation;
 mod stopping;

@@ -41,14 +41,16 @@ fn unlocks_are_skipped_unless_another_thread_needs_them() {
 fn a_quiescent_phase_is_skipped_in_timestamp_order_and_in_derived_order() {
     let sandbox = Sandbox::new();
     sandbox.build_with("pool", include_str!("../../../../guests/races/pool.c"), &[GUESTS]);
-    sandbox.relive(["record", "-q", "--level=sync", "--", "./pool", "quiet"]);
-    let is_checked = |options: &[&str]| {
-        let found = sandbox.relive([&["races", "-q"], options].concat());
+    let record = |level| assert_eq!(sandbox.relive(["record", "-q", level, "--", "./pool", "quiet"]).status, Some(0));
+    let is_checked = || {
+        let found = sandbox.relive(["races", "-q"]);
         assert_eq!(found.status, Some(0), "{found:?}");
         found.stdout.contains("mbstowcs")
     };
-    assert!(is_checked(&["--segments"]), "--segments must check every segment");
-    assert!(!is_checked(&[]));
+    record("--level=atomics");
+    assert!(is_checked(), "nothing is skipped at the atomics level");
+    record("--level=sync");
+    assert!(!is_checked());
     assert_eq!(sandbox.relive(["replay"]).status, Some(0));
-    assert!(!is_checked(&[]));
+    assert!(!is_checked());
 }

@@ -15,7 +15,6 @@ mod sample;
 pub mod saved;
 pub mod scope;
 mod scratch;
-mod segments;
 pub mod stops;
 
 use detect::{DetectionResult, UNFLUSHED_RESULTS};
@@ -59,10 +58,7 @@ pub enum Pass {
 
 /// What a race analysis should find in addition to races, or in their place.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct AnalysisExtras {
-    /// Count segments.
-    pub segments: bool,
     /// Find all accesses that the recording could have ordered, even if none of them races.
     pub accesses: bool,
     /// Look first for accesses through which threads synchronise. Look for races only if the recording already orders
@@ -173,8 +169,8 @@ impl Detector {
         on_pass: &mut dyn FnMut(Pass),
     ) -> Result<(RaceAnalysis, bool), ReplayError> {
         let folder = Scratch::new().map_err(ReplayError::Races)?;
-        let (first, detected) = self.detection_pass(extras.segments, &folder, on_pass)?;
-        let DetectionResult { mut lines, mut missed, segments, unflushed, seen, .. } = detected;
+        let (first, detected) = self.detection_pass(&folder, on_pass)?;
+        let DetectionResult { mut lines, mut missed, unflushed, seen, .. } = detected;
         if extras.ordering_first || matches!(plain, PlainReplay::Diverges { .. }) {
             lines.add_process_shared(seen.conflicts());
         }
@@ -190,7 +186,7 @@ impl Detector {
         let bytes =
             lines.racing.values().chain(lines.last_reads.values()).map(|bytes| u64::from(bytes.count_ones())).sum();
         missed.extend(coverage::unchecked_loads(self.replayer.recording(), &lines));
-        let mut found = RawReport { complete, unobserved: missed, segments, ..RawReport::default() };
+        let mut found = RawReport { complete, unobserved: missed, ..RawReport::default() };
         let goes_on = self.replayer.goes_on_after(&first.ending) && !(extras.needs_whole_run && left_at.is_some());
         let ordering = if goes_on && (extras.ordering_first || self.replayer.instrument().stuck_spin.is_some()) {
             self.ordering_pass(&folder, &lines, &found, options, on_pass)?

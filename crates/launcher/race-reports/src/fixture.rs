@@ -176,7 +176,6 @@ pub(crate) fn report() -> Report {
         diverged: None,
         broken_off: None,
         unplaced: RawUnplaced::default(),
-        segments: None,
         complete: true,
         advice: vec!["/opt/libodd.so has no debug information: install it".to_owned()],
         unused: vec!["race:nothing (my.supp:3)".to_owned()],

@@ -63,7 +63,6 @@ impl<'a> Document<'a> {
             }),
             broken_off: report.broken_off.as_ref(),
             complete: report.is_exhaustive(),
-            segments: report.segments,
             unplaced: report.unplaced,
             advice: &report.advice,
             unused_suppressions: &report.unused,

@@ -21,7 +21,6 @@ pub mod raw;
 pub mod report;
 pub mod rule_file;
 pub mod sarif;
-mod segments;
 pub mod suppressions;
 pub mod text;
 pub mod wire;

@@ -3,7 +3,6 @@
 //! It is the interface between detection and reporting. The replayed process knows nothing of files or debug
 //! information, and the reader knows nothing of how races are found. [`crate::wire`] defines the encoding.
 
-pub use crate::segments::{RawSegments, RawStored};
 use relive_debuginfo::stacks::{RawModule, RawStack};
 use relive_sources::Lacking;
 use std::collections::BTreeMap;
@@ -34,8 +33,6 @@ pub struct RawReport {
     pub diverged: Option<RawDivergence>,
     /// Whether the process finished writing its results. Otherwise this is what it had written when it died.
     pub complete: bool,
-    /// Segment statistics, if they were requested.
-    pub segments: Option<RawSegments>,
     /// Racing bytes for which no pair of accesses was identified.
     pub unplaced: RawUnplaced,
     /// How much the recording covers, if it ended early for a reason other than a user's limit.

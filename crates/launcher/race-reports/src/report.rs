@@ -13,8 +13,7 @@ use crate::annotations::Annotations;
 use crate::classify::{Class, LoadUse};
 use crate::fingerprint;
 use crate::raw::{
-    AccessKind, BrokenOff, Certainty, RaceKind, RawDivergence, RawReport, RawSegments, RawUnobserved, RawUnplaced,
-    Setting,
+    AccessKind, BrokenOff, Certainty, RaceKind, RawDivergence, RawReport, RawUnobserved, RawUnplaced, Setting,
 };
 use crate::suppressions::{self, Subject, Suppressions};
 use relive_debuginfo::names::{DEBUG_ROOT, DebugCache, Frame, Global, Local, Scalar};
@@ -78,8 +77,6 @@ pub struct Report {
     pub diverged: Option<RawDivergence>,
     /// Whether the replay finished writing its results.
     pub complete: bool,
-    /// Segment statistics, if they were requested.
-    pub segments: Option<RawSegments>,
     /// Racing bytes for which no pair of accesses was identified.
     pub unplaced: RawUnplaced,
     /// How much the recording covers, if it ended early.
@@ -419,7 +416,6 @@ impl Report {
             unobserved: raw.unobserved.clone(),
             diverged: raw.diverged.clone(),
             complete: raw.complete,
-            segments: raw.segments,
             unplaced: raw.unplaced,
             broken_off: raw.broken_off.clone(),
             advice: advice.into_iter().collect(),

@@ -159,10 +159,6 @@ impl Report {
                 page.hanging(2, 4, Paint::Plain, &format!("{} ({})", one.what, plural(one.count, "time")))?;
             }
         }
-        if let Some(segments) = &self.segments {
-            page.blank()?;
-            crate::segments::table(page, segments)?;
-        }
         for (title, lines) in [("For better names:", &self.advice), ("Suppressions that hid nothing:", &self.unused)] {
             if !lines.is_empty() {
                 page.blank()?;

@@ -35,8 +35,6 @@ pub struct Report {
     is_cut_short: bool,
     /// Whether there is a deadlock.
     verdict: Verdict,
-    /// Repeats the verdict, for the readers of the JSON that know only this key.
-    is_undecided: bool,
     /// Remarks for people, such as advice on missing debug information.
     notes: Vec<String>,
     /// The threads that were blocked when the recording ended.
@@ -231,13 +229,8 @@ impl Report {
         let waiters = Waiters::of(timeline);
         // The recorder has a proof of its own, whether or not the replay shows the threads.
         let verdict = if timeline.has_deadlocked { Verdict::Deadlock } else { waiters.verdict() };
-        let mut report = Self {
-            partial: timeline.partial.clone(),
-            is_cut_short: timeline.is_cut_short,
-            verdict,
-            is_undecided: verdict == Verdict::Undecided,
-            ..Self::default()
-        };
+        let mut report =
+            Self { partial: timeline.partial.clone(), is_cut_short: timeline.is_cut_short, verdict, ..Self::default() };
         waiters.describe(&mut report);
         report.put_idle_threads_last();
         if report.blocked.iter().any(|blocked| blocked.object.class == Class::MpiFunction.name()) {
@@ -274,10 +267,10 @@ impl Report {
         let unread = timeline.logical.values().flatten().flatten().filter(|thread| thread.role == Role::Unread);
         let mut gaps: BTreeSet<&str> = unread.map(|thread| thread.name.as_str()).collect();
         gaps.extend(timeline.logical.values().filter_map(|threads| Some(threads.as_ref().err()?.as_str())));
-        if self.is_undecided && timeline.gaps.lacks_processes {
+        if self.is_undecided() && timeline.gaps.lacks_processes {
             gaps.insert("some processes were not recorded");
         }
-        if self.is_undecided && timeline.gaps.lacks_syscalls {
+        if self.is_undecided() && timeline.gaps.lacks_syscalls {
             gaps.insert("the trace has no system calls, so a running thread may be blocked in one");
         }
         let has_timer = timeline.groups.iter().any(|group| group.signals.from_timer && !group.has_ended);
@@ -353,7 +346,7 @@ impl Report {
 
     /// Whether relive can neither show a deadlock nor rule one out.
     pub fn is_undecided(&self) -> bool {
-        self.is_undecided
+        self.verdict == Verdict::Undecided
     }
 
     /// Whether threads wait for each other in a cycle, or a process has only deadlocked ones. A program may well go on

@@ -16,7 +16,6 @@ mod threads;
 
 use crate::clock::{Clock, LowWater};
 use crate::epoch::Epoch;
-use alloc::vec::Vec;
 use barriers::Barriers;
 use objects::{Object, Objects};
 use relive_sys::sync::lock::Lock;
@@ -123,7 +122,8 @@ impl Clocks {
     }
 
     /// The current clocks of all running threads.
-    pub fn running(&self) -> Vec<Clock> {
+    #[cfg(test)]
+    pub(crate) fn running(&self) -> alloc::vec::Vec<Clock> {
         self.threads.running_clocks()
     }
 

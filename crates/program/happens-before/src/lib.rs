@@ -16,7 +16,6 @@
 //! - [`Frontier`] separates the first races, which nothing can have influenced, from later ones.
 //! - [`descriptors`] decides which I/O operations order each other.
 //! - [`openmp`] derives edges from OpenMP's constructs, and gives tasks clocks of their own.
-//! - [`recplay`] implements the paper's algorithm. The tests compare it with the history.
 //!
 //! The crate knows only the memory, threads and locks that its caller reports. Threads may use [`Clocks`] and a
 //! [`History`] concurrently.
@@ -39,7 +38,8 @@ mod lines;
 mod mix;
 mod mixed;
 pub mod openmp;
-pub mod recplay;
+#[cfg(test)]
+mod recplay;
 mod variable_map;
 mod variables;
 

@@ -17,7 +17,6 @@ use super::process_exit::ProcessExit;
 use super::quiescent::Quiescence;
 use super::result_file::ResultFile;
 use super::robust::RobustOwners;
-use super::segment_stats::{self, SegmentStats};
 use super::{DetectorEvent, Pass, redundant_unlocks, release_epoch, single_threaded, spinning, thread_names};
 use crate::access_tool;
 use alloc::boxed::Box;
@@ -74,7 +73,6 @@ pub(super) struct Detector {
     allocators: Lock<Allocators>,
     identify: Lock<IdentifyPass>,
     progress: AllProgress,
-    segment_stats: SegmentStats,
     entry_lock: EntryLock,
     process_exit: ProcessExit,
     last_reads: LastReads,
@@ -142,7 +140,6 @@ impl Detector {
             allocators: Lock::default(),
             identify: Lock::new(IdentifyPass::new(pass, progress)),
             progress,
-            segment_stats: SegmentStats::new(pass == Pass::Detect && segment_stats::are_wanted()),
             entry_lock: EntryLock::new(threads),
             process_exit: ProcessExit::new(),
             last_reads: LastReads::new(),
@@ -154,8 +151,7 @@ impl Detector {
             // OpenMP's tasks and chunks need all lines.
             suspects: (pass == Pass::Detect && !expects_openmp).then(Suspects::load).flatten(),
             periods: Periods::load(threads),
-            // RecPlay's segments belong to threads.
-            openmp: Constructs::new(threads, expects_openmp && !segment_stats::are_wanted()),
+            openmp: Constructs::new(threads, expects_openmp),
             expects_openmp,
         });
         if !expects_openmp {
@@ -191,7 +187,6 @@ impl Detector {
     /// Handles a detector event of thread `me`.
     pub(super) fn handle(&self, me: u32, detector_event: &DetectorEvent<'_>) {
         let _entry = self.entry_lock.enter(me);
-        let _counted = self.segment_stats.lock_events();
         redundant_unlocks::clear_segment();
         match detector_event {
             DetectorEvent::Started => self.process_exit.register(me),
@@ -212,7 +207,6 @@ impl Detector {
             DetectorEvent::OnceDone(cell) => self.ended(self.clocks.acquire(me, key(cell))),
             DetectorEvent::Release(key) => {
                 self.flush(me);
-                self.segment_stats.ends(|| self.clocks.current(me));
                 self.clocks.release(me, *key);
             }
             DetectorEvent::Acquire(key) => {
@@ -254,7 +248,6 @@ impl Detector {
         self.process_exit.register(me);
         self.flush(me);
         self.close_sticky_reads(me);
-        self.segment_stats.ends(|| self.clocks.current(me));
         let made = self.clocks.create(me, child);
         assert_eq!(made, Ok(()), "a thread is created only once");
         self.openmp.created(me, child);
@@ -314,9 +307,6 @@ impl Detector {
 
     fn edge(&self, me: u32, edge: Edge, cell: &ObjectClock, exact: bool) {
         let (clocks, key) = (&self.clocks, key(cell));
-        if matches!(edge, Edge::Release | Edge::ReleaseEither | Edge::AcquireRelease | Edge::Arrive) {
-            self.segment_stats.ends(|| clocks.current(me));
-        }
         let mut known = None;
         let ended = match edge {
             Edge::Acquire => clocks.acquire(me, key),
@@ -356,9 +346,6 @@ impl Detector {
     fn ended(&self, clock: Option<Clock>) {
         if let Some(clock) = clock {
             self.check(&clock);
-            self.segment_stats.ends(|| clock.clone());
-        } else {
-            self.segment_stats.snoop(&self.clocks);
         }
     }
 
@@ -388,7 +375,7 @@ impl Detector {
         let _entry = self.entry_lock.enter(me);
         let first = (self.identify.lock(), self.writers.lock(), self.robust.lock(), self.channels.lock());
         let found = self.found.lock();
-        self.segment_stats.around(&mut || self.process_exit.around(&self.entry_lock, &mut *fork));
+        self.process_exit.around(&self.entry_lock, fork);
         drop((found, first));
     }
 
@@ -410,7 +397,6 @@ impl Detector {
         self.repeated_releases.lock().clear();
         self.mixed.fork();
         self.periods.fork(me);
-        self.segment_stats.fork();
         self.quiescence.fork();
         self.openmp.fork();
         self.process_exit.fork();
@@ -428,7 +414,6 @@ impl Detector {
     /// Handles a thread's exit, at its last system call.
     pub(super) fn ends(&self, me: u32) {
         let _entry = self.entry_lock.enter(me);
-        let _counted = self.segment_stats.lock_events();
         self.end_quiescence(me);
         self.process_exit.unregister(me);
         self.acquire_pending(me);
@@ -437,7 +422,6 @@ impl Detector {
         self.suspects.iter().for_each(Suspects::run_ends);
         // The kernel passes these mutexes to other threads after the exit.
         let left = self.robust.lock().take_those_of(me);
-        self.segment_stats.ends(|| self.clocks.current(me));
         for key in left {
             self.clocks.release(me, key);
         }
@@ -458,10 +442,8 @@ impl Detector {
             if !self.openmp.is_inside(other) {
                 self.check_other_thread(&clock, memory);
             }
-            self.segment_stats.ends(|| clock.clone());
         });
         if self.pass == Pass::Detect {
-            self.segment_stats.ends(|| self.clocks.current(me));
             self.report_unobserved();
             self.report_image(word::ENDED);
         }

@@ -45,7 +45,6 @@ mod redundant_unlocks;
 mod release_epoch;
 mod result_file;
 pub(crate) mod robust;
-mod segment_stats;
 mod single_threaded;
 mod spinning;
 mod thread_names;

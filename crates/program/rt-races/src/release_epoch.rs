@@ -87,13 +87,7 @@ pub(super) fn was_waited_with(cell: &ObjectClock) -> bool {
 
 /// Enables the cached epochs at start-up, unless the replay needs their words itself.
 pub(super) fn begin(pass: Pass) {
-    // Segment statistics need to see every acquire.
-    ON.store(
-        pass == Pass::Detect
-            && !control::has_flag(flag::DERIVE_ORDER | flag::IGNORES_LOCKS)
-            && !crate::segment_stats::are_wanted(),
-        Relaxed,
-    );
+    ON.store(pass == Pass::Detect && !control::has_flag(flag::DERIVE_ORDER | flag::IGNORES_LOCKS), Relaxed);
 }
 
 /// Caches the component for `other` of the calling thread's `clock`.

@@ -126,8 +126,7 @@ pub(super) fn begins() {
     if others_follow || shares_memory {
         PHASE_START_NS.store(cpu_time_ns(), Ordering::Relaxed);
     }
-    // Segment statistics must be the same in every replay, so they cannot depend on timing.
-    let is_worth_it = WORTH_SWITCHING.load(Ordering::Relaxed) && !crate::segment_stats::are_wanted();
+    let is_worth_it = WORTH_SWITCHING.load(Ordering::Relaxed);
     if !shares_memory && (!others_follow || is_worth_it) && !UNINSTRUMENTED.swap(true, Ordering::Relaxed) {
         switch_view();
     }

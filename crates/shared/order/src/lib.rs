@@ -11,8 +11,8 @@
 //! the number of events since the previous record and the size of the jump. A replay that runs an event with timestamp
 //! `x` only after every event with a smaller timestamp reproduces the order at every object.
 //!
-//! Lamport clocks do not capture the happens-before relation. [`vector`] clocks represent it exactly, and [`matrix`]
-//! clocks give the part of it that all threads have observed. Both work on memory that the caller provides.
+//! Lamport clocks do not capture the happens-before relation. [`vector`] clocks represent it exactly, in memory that the
+//! caller provides.
 //!
 //! The crate depends on neither the runtime nor the trace format, so its arithmetic is tested against a naive oracle.
 #![cfg_attr(not(test), no_std)]
@@ -21,10 +21,8 @@
 pub mod clock;
 pub mod hash;
 pub mod kind;
-pub mod matrix;
 pub mod vector;
 
 pub use clock::{Stamp, stamp};
 pub use hash::{ByteChecksum, CheckHash};
 pub use kind::{Family, Kind};
-pub use matrix::Matrix;

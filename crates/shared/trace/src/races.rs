@@ -102,15 +102,6 @@ pub mod word {
     /// Count each thread's hits of the instruction whose address is the second word. At most two such records exist.
     pub const COUNTED: u64 = 4;
 
-    /// Segment counts as in `RecPlay`, if a segment is freed after the last one that is concurrent with it. The words
-    /// are the total number and the number stored at a time.
-    pub const EXACT: u64 = 5;
-    /// Like [`EXACT`], if a segment is freed once it happens before the current segments of all threads.
-    pub const SNOOPED: u64 = 6;
-    /// Added to [`EXACT`] or [`SNOOPED`] for a second record: bytes of location sets stored at a time, and pairs
-    /// compared.
-    pub const MORE: u64 = 2;
-
     /// Treat what an instruction accesses as a synchronisation variable. The second word is the instruction's address.
     pub const DECLARED_ATOMIC: u64 = 9;
     /// The process image whose index is the second word has started. It was observed to its end only if [`ENDED`]

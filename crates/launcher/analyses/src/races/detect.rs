@@ -9,8 +9,8 @@
 
 use super::Detector;
 use super::scratch::{Scratch, take_result_files};
-use super::{Pass, WatchedLines, reached_end, segments};
-use relive_race_reports::raw::{RawSegments, RawUnobserved};
+use super::{Pass, WatchedLines, reached_end};
+use relive_race_reports::raw::RawUnobserved;
 use relive_session::replay::{Ending, ReplayError, Replayed};
 use relive_trace::control::flag;
 use relive_trace::manifest::Level;
@@ -28,7 +28,6 @@ pub(super) struct DetectionResult {
     /// What the pass could not observe.
     pub(super) missed: Vec<RawUnobserved>,
     /// The segment statistics, if they were requested.
-    pub(super) segments: Option<RawSegments>,
     /// How many processes ended without writing their final results.
     pub(super) unflushed: u64,
     /// The accesses of each process to process-shared memory.
@@ -38,19 +37,17 @@ pub(super) struct DetectionResult {
 }
 
 impl Detector {
-    /// Runs the detection pass, repeating it if speculation fails or many lines seem to race. Counts segments if
-    /// `segments` is set.
+    /// Runs the detection pass, repeating it if speculation fails or many lines seem to race.
     pub(super) fn detection_pass(
         &mut self,
-        segments: bool,
         folder: &Scratch,
         on_pass: &mut dyn FnMut(Pass),
     ) -> Result<(Replayed, DetectionResult), ReplayError> {
         let level = self.replayer.recording().manifest.level;
-        let may_follow = self.is_for_races() && !segments && level != Level::Atomics;
+        let may_follow = self.is_for_races() && level != Level::Atomics;
         let mut known =
             WatchedLines { follows_atomics: may_follow && level == Level::Serial, ..WatchedLines::default() };
-        let (replayed, detected) = self.detect_until_decided(segments, folder, &known, on_pass)?;
+        let (replayed, detected) = self.detect_until_decided(folder, &known, on_pass)?;
         let DetectionResult { lines, .. } = &detected;
         let races = |(line, bytes): &(u64, u64)| lines.racing.get(line).is_some_and(|racing| racing & bytes != 0);
         let lacks_edges =
@@ -65,20 +62,19 @@ impl Detector {
         known.suspects.clone_from(&lines.suspects);
         known.waited.clone_from(&lines.waited);
         let mut announce = |pass| on_pass(if pass == Pass::Detection { Pass::AtomicEdges } else { pass });
-        let (again, mut detected_again) = self.detect_until_decided(false, folder, &known, &mut announce)?;
+        let (again, mut detected_again) = self.detect_until_decided(folder, &known, &mut announce)?;
         if !reached_end(&again.ending) {
             let ended = if matches!(again.ending, Ending::Interrupted(_)) { again } else { replayed };
             return Ok((ended, detected));
         }
         detected_again.lines.variables.extend(&detected.lines.variables);
         detected_again.lines.waited.extend(&detected.lines.waited);
-        Ok((again, DetectionResult { segments: detected.segments, ..detected_again }))
+        Ok((again, detected_again))
     }
 
     /// Repeats the detection pass with less speculation until no line is undecided.
     pub(super) fn detect_until_decided(
         &mut self,
-        segments: bool,
         folder: &Scratch,
         known: &WatchedLines,
         on_pass: &mut dyn FnMut(Pass),
@@ -87,10 +83,12 @@ impl Detector {
         if known.follows_atomics {
             folder.answer_queries(&self.replayer).map_err(ReplayError::Races)?;
         }
-        let wanted = if segments { flag::RACES | flag::SEGMENTS } else { flag::RACES };
         // Each speculation assumes that most accesses are ordered.
-        let wanted =
-            if self.replayer.instrument().flags & flag::IGNORES_LOCKS == 0 { wanted } else { wanted | flag::EACH_READ };
+        let wanted = if self.replayer.instrument().flags & flag::IGNORES_LOCKS == 0 {
+            flag::RACES
+        } else {
+            flag::RACES | flag::EACH_READ
+        };
         for (pass, flags) in [(Pass::Detection, 0), (Pass::Misspeculated, 0), (Pass::EachRead, flag::EACH_READ)] {
             on_pass(pass);
             let replayed = self.pass(wanted | flags, folder.path(), 0, on_pass)?;
@@ -191,7 +189,7 @@ impl Scratch {
 
     /// Reads and merges the detection pass's results from all processes.
     fn read_detection_result(&self) -> io::Result<DetectionResult> {
-        let (mut lines, mut missed, mut segments) = (WatchedLines::default(), BTreeMap::new(), None);
+        let (mut lines, mut missed) = (WatchedLines::default(), BTreeMap::new());
         let (mut undecided, mut seen) = (BTreeSet::new(), SharedAccesses::default());
         let (mut begun, mut ended) = (BTreeSet::new(), BTreeSet::new());
         for (process, words) in take_result_files(&self.0, FOUND)?.into_iter().enumerate() {
@@ -212,7 +210,6 @@ impl Scratch {
                     [word::SHARED_WRITTEN, line, bytes] => seen.add(process, line, [0, bytes]),
                     [word::BEGUN, process, _] => _ = begun.insert(process),
                     [word::ENDED, process, _] => _ = ended.insert(process),
-                    [what, first, second] if segments::add(&mut segments, what, [first, second]) => {}
                     [what, which, count] => *missed.entry(describe_unobserved(what, which)).or_default() += count,
                 }
             }
@@ -220,7 +217,7 @@ impl Scratch {
         let missed = missed.into_iter().map(|(what, count)| RawUnobserved { what, count }).collect();
         // If there is no record at all, the detector did not run or could not write.
         let unflushed = if begun.is_empty() { 1 } else { begun.difference(&ended).count() as u64 };
-        Ok(DetectionResult { lines, missed, segments, unflushed, seen, undecided })
+        Ok(DetectionResult { lines, missed, unflushed, seen, undecided })
     }
 }
 
@@ -281,12 +278,11 @@ mod tests {
         )
         .unwrap();
         fs::write(folder.0.join(format!("{FOUND}s")), bytes(&[0, 1, 1])).unwrap();
-        let DetectionResult { lines, missed, segments, unflushed, undecided, .. } =
-            folder.read_detection_result().unwrap();
+        let DetectionResult { lines, missed, unflushed, undecided, .. } = folder.read_detection_result().unwrap();
         folder.watch(&lines).unwrap();
         assert_eq!(lines.racing.into_iter().collect::<Vec<_>>(), [(5, 3), (9, 4)]);
         assert_eq!(lines.variables.into_iter().collect::<Vec<_>>(), [(5, 8), (6, 15)]);
-        assert_eq!((segments, unflushed, undecided), (None, 1, [7].into()));
+        assert_eq!((unflushed, undecided), (1, [7].into()));
         assert_eq!(
             missed,
             [RawUnobserved { what: describe_unobserved(word::NATIVE, not_translated::CODE_RANGE), count: 7 }]

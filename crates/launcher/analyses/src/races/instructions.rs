@@ -16,7 +16,7 @@ pub fn racing_instructions(mut replayer: Replayer) -> Result<Option<RawReport>, 
     replayer.instrument_mut().serves_search = true;
     let folder = Scratch::new().map_err(ReplayError::Races)?;
     let mut detector = Detector::new(replayer);
-    let (mut last, detected) = detector.detection_pass(false, &folder, &mut |_| {})?;
+    let (mut last, detected) = detector.detection_pass(&folder, &mut |_| {})?;
     let mut lines = detected.lines;
     // Most of what threads have read last does not race.
     lines.last_reads.clear();

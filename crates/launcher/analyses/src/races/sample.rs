@@ -56,7 +56,7 @@ impl Detector {
             // The sample may have shown the atomics that order all the rest.
             lines.follows_atomics = true;
             let (again, detected) =
-                self.detect_until_decided(false, task.folder, lines, &mut |_| on_pass(Pass::AtomicEdges))?;
+                self.detect_until_decided(task.folder, lines, &mut |_| on_pass(Pass::AtomicEdges))?;
             if !self.replayer.goes_on_after(&again.ending) {
                 return Ok((found, again));
             }
@@ -92,7 +92,7 @@ impl Detector {
             return Ok(None);
         }
         let (replayed, detected) =
-            self.detect_until_decided(false, task.folder, &ordered, &mut |_| on_pass(Pass::AtomicEdges))?;
+            self.detect_until_decided(task.folder, &ordered, &mut |_| on_pass(Pass::AtomicEdges))?;
         ordered.racing = detected.lines.racing;
         ordered.periods = detected.lines.periods;
         ordered.variables.extend(detected.lines.variables);

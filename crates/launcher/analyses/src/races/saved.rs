@@ -39,10 +39,8 @@ pub struct SavedRace {
     pub fingerprint: String,
     #[serde(rename = "places")]
     pub(crate) sites: [AccessSite; 2],
-    /// The race in one line, and the thread and its event count at each access. Older files lack both.
-    #[serde(default)]
+    /// The race in one line, and the thread and its event count at each access.
     pub(crate) headline: String,
-    #[serde(default)]
     pub(crate) positions: Vec<(u32, u64)>,
 }
 
@@ -88,11 +86,6 @@ impl SavedRaces {
     /// The race with this number or fingerprint.
     pub fn find(&self, name: &str) -> Option<&SavedRace> {
         self.races.iter().find(|race| race.fingerprint == name || race.number.to_string() == name)
-    }
-
-    /// Whether the file says where in its thread each access is, which an older one does not.
-    pub fn has_positions(&self) -> bool {
-        self.races.iter().all(|race| !race.positions.is_empty())
     }
 
     /// The accesses of all races, for the timeline.

@@ -1,6 +1,6 @@
 //! The types of the race report in JSON. Their doc comments are the descriptions in `docs/races.schema.json`.
 
-use crate::raw::{AccessKind, BrokenOff, Certainty, RaceKind, RawSegments, RawUnobserved, RawUnplaced};
+use crate::raw::{AccessKind, BrokenOff, Certainty, RaceKind, RawUnobserved, RawUnplaced};
 use crate::report::{Counts, Verdict};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -30,8 +30,6 @@ pub struct Document<'a> {
     /// The replay came to the end of its findings, as the recording did: the recording did not break off, the replay
     /// did not diverge, and every process told all that it had done.
     pub(super) complete: bool,
-    /// Null without ``--segments``.
-    pub(super) segments: Option<RawSegments>,
     /// The racing bytes that are in none of the races.
     pub(super) unplaced: RawUnplaced,
     /// What would give better names, for people.

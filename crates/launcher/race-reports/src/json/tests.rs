@@ -50,8 +50,8 @@ fn a_race_as_json() {
     "suppression": "race_top:^add$"}],"counts": {"certain": 1,"after_first": 0,"possible": 0,
     "undecided": 0,"atomic": 1,"suppressed": 0},"unobserved": [{
     "what": "instructions that can't be decoded in libodd.so","count": 2}],"diverged": null,
-    "broken_off": null,"complete": true,"segments": null,"unplaced": {"bytes": 0,"certain": false},
-    "advice": ["/opt/libodd.so has no debug information: install it"],"unused_suppressions": [
+    "broken_off": null,"complete": true,"unplaced": {"bytes": 0,"certain": false},"advice": [
+    "/opt/libodd.so has no debug information: install it"],"unused_suppressions": [
     "race:nothing (my.supp:3)"]}
     "##);
 }

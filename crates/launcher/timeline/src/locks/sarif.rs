@@ -96,7 +96,7 @@ impl Report {
             ));
         }
         let notify = |level: &'static str| move |text: &String| json!({ "level": level, "message": { "text": text } });
-        let undecided = self.is_undecided.then(|| "relive can't tell whether there is a deadlock".to_owned());
+        let undecided = self.is_undecided().then(|| "relive can't tell whether there is a deadlock".to_owned());
         let notifications: Vec<Value> = self
             .partial
             .iter()

@@ -201,6 +201,7 @@ impl Threads {
     }
 
     /// The clocks of all running threads.
+    #[cfg(test)]
     pub(super) fn running_clocks(&self) -> Vec<Clock> {
         let _creation_lock = self.creation_lock.lock();
         let running = |slot: &ThreadSlot| slot.0.lock().as_ref().filter(|it| !it.has_ended).map(|it| it.clock.clone());

@@ -60,11 +60,6 @@ impl Bitmap {
             }
         }
     }
-
-    /// Bytes of memory in use.
-    pub(super) fn bytes(&self) -> usize {
-        self.pages.values().map(|page| size_of::<(u64, Page)>() + page.bytes.capacity() * 8).sum()
-    }
 }
 
 #[cfg(test)]

@@ -64,7 +64,6 @@ impl Detector {
     /// Applies OpenMP's edges, and returns those of an annotation.
     fn follow(&self, me: u32, call: &Call, requests: &mut Requests) -> Option<Edges> {
         let _entry = self.entry_lock.enter(me);
-        let _counted = self.segment_stats.lock_events();
         redundant_unlocks::clear_segment();
         if self.openmp.is_in_allocator(me) {
             self.leave_allocator(me, call);
@@ -92,12 +91,8 @@ impl Detector {
         if function.is_some() && !self.expects_openmp && !self.openmp.is_used() {
             self.report_misspeculation();
         }
-        let before = self.clocks.current(me);
         if !self.openmp.hook((me, &ForThread(self, me)), call, function, requests) {
             return annotations::of_client_request(call);
-        }
-        if self.clocks.with_current(me, |now| now.epoch() != before.epoch()) {
-            self.segment_stats.ends(|| before);
         }
         None
     }

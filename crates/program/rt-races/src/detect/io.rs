@@ -30,7 +30,6 @@ impl Detector {
         }
         let channel = self.channels.lock().released(target);
         for key in channel.released() {
-            self.segment_stats.ends(|| self.clocks.current(me));
             self.clocks.release(me, key);
         }
     }

@@ -34,7 +34,6 @@ impl Detector {
         }
         access_tool::unmodelled_calls(|reason, count| found.result_file.append(&[word::NATIVE, reason, count]));
         access_tool::unknown(|mnemonic, count| found.result_file.append(&[word::UNKNOWN, mnemonic, count]));
-        self.segment_stats.write_results(&found.result_file);
     }
 
     /// Reports a misspeculation that is not tied to a line: some skipped accesses may race.

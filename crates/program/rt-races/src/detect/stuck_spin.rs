@@ -71,7 +71,6 @@ impl Detector {
         if let Some(before) = earlier_logs.iter().find(|before| before.clock.epoch() == clock.epoch())
             && let Some((history, _)) = &self.history
         {
-            self.segment_stats.touched(clock, &before.lines);
             self.gather(|found| history.check(clock, &before.lines, &mut |race| self.report_race(race, found)));
         }
     }

@@ -43,14 +43,11 @@ impl StickyState {
     /// Creates the state for `threads` threads.
     ///
     /// Sticky reads are disabled if the recording orders memory accesses, because a stuck replay is then searched for
-    /// the threads' last reads, which must all be in the logs. They are also disabled for segment statistics, which
-    /// need each segment's reads, and for OpenMP, where the consecutive segments of a thread may be concurrent. A
-    /// pass that follows atomics has none either: a sticky read would hide a load, and most hand-overs would misspeculate.
+    /// the threads' last reads, which must all be in the logs. They are also disabled for OpenMP, where the
+    /// consecutive segments of a thread may be concurrent. A pass that follows atomics has none either: a sticky read
+    /// would hide a load, and most hand-overs would misspeculate.
     pub(super) fn new(pass: Pass, threads: u32, openmp: bool) -> Self {
-        let without = openmp
-            || crate::atomics::get().is_some()
-            || control::has_flag(flag::ATOMICS | flag::EACH_READ)
-            || crate::segment_stats::are_wanted();
+        let without = openmp || crate::atomics::get().is_some() || control::has_flag(flag::ATOMICS | flag::EACH_READ);
         let enabled = pass == Pass::Detect && !without && control::control_block().stuck_thread == 0;
         let one = |_| ThreadSlot(BiasedLock::new(nothing_read()));
         let threads = if enabled { threads } else { 0 };
@@ -341,7 +338,6 @@ impl Detector {
         // The identification pass gets its accesses individually. The only thread's accesses are ignored even when they
         // are instrumented.
         if let Some((history, _)) = self.history.as_ref().filter(|_| !single_threaded::has_one_thread()) {
-            self.segment_stats.touched(clock, lines);
             self.gather(|found| {
                 let mut report = |race| self.report_race(race, found);
                 match reads {
