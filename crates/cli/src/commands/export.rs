@@ -1,7 +1,7 @@
 //! `relive export`: writes the timeline of a trace for another tool.
 
 use crate::timeline::TimelineArgs;
-use crate::timeline::file::{check_output, conclude, write_file};
+use crate::timeline::file::{self, conclude};
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use relive_timeline::export;
@@ -10,7 +10,8 @@ use std::path::PathBuf;
 /// Arguments of `relive export`.
 #[derive(Debug, Args)]
 #[command(after_help = "Durations are measured in a replay. The exit status is 125 if that replay diverged; the file \
-then has the events up to there.")]
+then has the events up to there. Only its owner can read the file. It replaces only an empty file, an export or a page of \
+`relive view`.")]
 pub(crate) struct ExportArgs {
     #[command(flatten)]
     timeline: TimelineArgs,
@@ -40,8 +41,9 @@ pub(super) fn run(options: &ExportArgs) -> Result<u8> {
         Some(Format::Paje) => export::Format::Paje,
         Some(Format::Csv) => export::Format::Csv,
     };
-    check_output(&options.output)?;
+    let file = file::at(&options.output);
+    file.check()?;
     let loaded = options.timeline.load(false)?;
-    write_file(&options.output, |out| export::write(&loaded.timeline, &loaded.schedule, format, out))?;
+    file.write(|out| export::write(&loaded.timeline, &loaded.schedule, format, out))?;
     Ok(conclude(&loaded, &options.output, &options.timeline))
 }

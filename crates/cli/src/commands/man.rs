@@ -4,7 +4,8 @@ use crate::output;
 use anyhow::{Context, Result};
 use clap::{Args, Command};
 use clap_mangen::Man;
-use std::path::PathBuf;
+use relive_processes::output_file::OutputFile;
+use std::path::{Path, PathBuf};
 
 /// Arguments of `relive man`.
 #[derive(Debug, Args)]
@@ -20,10 +21,7 @@ pub(crate) struct ManArgs {
 /// Prints or writes manual pages.
 pub(super) fn run(options: &ManArgs, mut relive: Command) -> Result<u8> {
     if let Some(folder) = &options.output {
-        std::fs::create_dir_all(folder)
-            .and_then(|()| clap_mangen::generate_to(relive, folder))
-            .with_context(|| format!("write manual pages to {}", folder.display()))?;
-        return Ok(0);
+        return write_all(relive, folder).map(|()| 0);
     }
     relive.build();
     let page = match &options.command {
@@ -37,4 +35,18 @@ pub(super) fn run(options: &ManArgs, mut relive: Command) -> Result<u8> {
     Man::new(page).render(&mut text)?;
     output::print(|out| out.write_all(&text))?;
     Ok(0)
+}
+
+/// Writes the page of each command into `folder`, or none if that would replace another file.
+fn write_all(relive: Command, folder: &Path) -> Result<()> {
+    std::fs::create_dir_all(folder).with_context(|| format!("write manual pages to {}", folder.display()))?;
+    let mut relive = relive.disable_help_subcommand(true);
+    relive.build();
+    let commands = relive.get_subcommands().filter(|command| !command.is_hide_set()).chain([&relive]);
+    let pages = commands.cloned().map(Man::new).map(|page| (folder.join(page.get_filename()), page));
+    let pages: Vec<_> = pages.collect();
+    let is_own = |head: &[u8]| head.starts_with(b".ie ") && String::from_utf8_lossy(head).contains("\n.TH relive");
+    let at = |path| OutputFile { path, mode: 0o666, is_own };
+    pages.iter().try_for_each(|(path, _)| at(path).check())?;
+    Ok(pages.iter().try_for_each(|(path, page)| at(path).write(|out| page.render(out)))?)
 }

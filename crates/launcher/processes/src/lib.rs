@@ -4,11 +4,13 @@
 pub mod binary_id;
 pub mod cpu_features;
 pub mod cpuid;
+pub mod draft;
 pub mod file_limit;
 pub mod isolation;
 pub mod launch;
 pub mod maps;
 pub mod nested;
+pub mod output_file;
 pub mod own_output;
 pub mod private_folder;
 pub mod procfs;

@@ -8,7 +8,8 @@ use std::path::Path;
 use tempfile::{NamedTempFile, TempDir};
 
 const MODE: u32 = 0o700;
-const FILE_MODE: u32 = 0o600;
+/// The mode of a private file.
+pub const FILE_MODE: u32 = 0o600;
 
 /// Creates the folder `path`.
 ///
@@ -20,7 +21,7 @@ pub fn create(path: &Path) -> io::Result<()> {
 }
 
 /// Some file systems refuse any change of mode, so this changes it only if the umask has locked the owner out.
-fn admit_owner(path: &Path, mode: u32) -> io::Result<()> {
+pub(crate) fn admit_owner(path: &Path, mode: u32) -> io::Result<()> {
     if fs::metadata(path)?.permissions().mode() & mode != mode {
         fs::set_permissions(path, Permissions::from_mode(mode))?;
     }

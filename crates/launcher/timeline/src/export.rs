@@ -37,6 +37,15 @@ pub fn write(timeline: &Timeline, schedule: &Schedule, format: Format, out: &mut
     }
 }
 
+/// Whether a file that begins with `head` is an export, or a page of [`crate::page`].
+pub fn is_own(head: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(head);
+    text.starts_with(csv::HEADER)
+        || text.starts_with(&format!("# {TIMES}\n"))
+        || text.starts_with("<!DOCTYPE html>\n") && text.contains("\n<title>relive view</title>\n")
+        || perfetto::is_own(head)
+}
+
 /// What the reader of an export should know, one sentence each.
 fn remarks(timeline: &Timeline) -> impl Iterator<Item = String> {
     let lines = crate::text::remarks(&timeline.partial, &timeline.notes);

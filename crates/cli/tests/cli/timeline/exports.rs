@@ -125,11 +125,11 @@ fn bad_arguments_name_their_cause_and_destroy_nothing() {
         ("export T -o missing/out.csv", "the folder missing does not exist"),
         ("export T -o /dev/full", "No space left on device"),
         ("view T -o T", "it is a folder"),
-        ("view nothing -o kept", "nothing"),
+        ("view nothing -o kept", "no such trace"),
     ];
-    site.write("kept", "an earlier page");
+    site.run("relive view --no-races T -o kept && cp kept earlier").expect_code(0);
     for (arguments, message) in cases {
         expect_parts(&site.run(&format!("relive {arguments}")).expect_code(125).stderr, &[message]);
     }
-    assert_eq!(std::fs::read_to_string(site.path("kept")).unwrap(), "an earlier page");
+    site.run("cmp kept earlier").expect_code(0);
 }

@@ -8,7 +8,8 @@ use crate::slices::{Change, Items, State};
 use relive_debuginfo::frames;
 use std::io::{self, Write};
 
-const HEADER: &str = "type,start_ns,end_ns,process,track,name,function,file,line,from_process,from_track\r\n";
+pub(super) const HEADER: &str =
+    "type,start_ns,end_ns,process,track,name,function,file,line,from_process,from_track\r\n";
 
 /// Quotes a field if necessary. A spreadsheet would evaluate one that starts like a formula, so that gets an apostrophe.
 fn field(text: &str) -> String {

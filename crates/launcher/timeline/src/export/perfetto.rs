@@ -20,6 +20,16 @@ use std::io::{self, Write};
 /// The categories. The id of each is its position plus one, because Perfetto takes 0 for none.
 const CATEGORIES: [&str; 4] = [State::Running.name(), State::Waiting.name(), State::Call.name(), "event"];
 
+fn categories() -> Vec<InternedName> {
+    (1..).zip(CATEGORIES).map(|(iid, name)| InternedName { iid, name: name.to_owned() }).collect()
+}
+
+/// Whether `head` is the start of an export. Its first packet has only a few keys and lengths before the categories.
+pub(super) fn is_own(head: &[u8]) -> bool {
+    let wanted = InternedData { event_categories: categories(), ..InternedData::default() }.encode_to_vec();
+    head.first() == Some(&PACKET_KEY) && head.windows(wanted.len()).take(16).any(|bytes| bytes == wanted)
+}
+
 struct Output<'a, W> {
     out: &'a mut W,
     bytes: Vec<u8>,
@@ -47,10 +57,7 @@ impl<W: Write> Output<'_, W> {
             line_number: frame.line.unwrap_or(0),
         };
         let interned_data = Some(Box::new(InternedData {
-            event_categories: (1..)
-                .zip(CATEGORIES)
-                .map(|(iid, name)| InternedName { iid, name: name.to_owned() })
-                .collect(),
+            event_categories: categories(),
             event_names: Vec::new(),
             source_locations: (1..).zip(&timeline.names.places).map(location).collect(),
         }));
