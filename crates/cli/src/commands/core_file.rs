@@ -4,16 +4,17 @@ use crate::exit::{self, ExitWith};
 use crate::mpi::replay::JobReplayOptions;
 use crate::open::{self, Needs};
 use crate::{message, output};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 use relive_analyses::core_dump::{self, CoreError};
 use relive_checkpoints::position;
 use relive_json::core_file::CoreFile;
+use relive_processes::draft::Draft;
+use relive_processes::private_folder::FILE_MODE;
 use relive_store::chosen_process;
 use relive_store::failure::{describe_process, failed_process};
 use relive_trace::control::debugger::Moment;
-use std::fs::{self, File};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Arguments of `relive core`.
@@ -64,13 +65,17 @@ pub(super) fn run(options: &CoreArgs) -> Result<u8> {
     let fail = || format!("write a core file to {}", path.display());
     let missing = || format!("the trace has no process {number}; `relive ps` lists them");
     let program = describe_process(recording, &folder, number).with_context(missing).with_context(fail)?.program;
+    if fs::symlink_metadata(path).is_ok() {
+        bail!("{}: it exists already; remove it or name another file with -o", fail());
+    }
     // The memory of a process may hold secrets.
-    let file = File::options().write(true).create_new(true).mode(0o600).open(path).with_context(fail)?;
-    let written = core_dump::write(replayer, number, options.at, &file).inspect_err(|_| _ = fs::remove_file(path));
+    let draft = Draft::new(path, FILE_MODE).with_context(fail)?;
+    let written = core_dump::write(replayer, number, options.at, draft.file());
     if let Err(CoreError::Interrupted(signal)) = written {
         return Err(ExitWith { code: exit::of_signal(signal), message: String::new() }.into());
     }
     let written = written.with_context(fail)?;
+    draft.create().with_context(fail)?;
     let program = written.program.as_deref().or(program.as_deref()).unwrap_or(Path::new("PROGRAM"));
     let command = output::command(["gdb".as_ref(), program.as_os_str(), path.as_os_str()]);
     let at = position::format(written.at);

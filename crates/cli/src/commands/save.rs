@@ -5,6 +5,7 @@ use crate::{embedded, message, missing, output};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use relive_dump::describe;
+use relive_processes::draft::DeferredSignals;
 use relive_session::record::flight::create_beside;
 use relive_session::record::folder_bytes;
 use relive_store::Store;
@@ -54,6 +55,8 @@ pub(super) fn run(options: &SaveArgs) -> Result<u8> {
     if !ring.has_recorder() {
         bail!("{}: it is not being recorded with --keep-last; use the trace as it is", fail());
     }
+    // A save takes a few seconds at most, and a part of one is of no use.
+    let signals = DeferredSignals::new()?;
     let created = match &options.output {
         Some(folder) => create_named(folder)?,
         None => TraceFolder::created(create_beside(&trace).with_context(fail)?),
@@ -62,6 +65,7 @@ pub(super) fn run(options: &SaveArgs) -> Result<u8> {
     let stale =
         ring.save(&target, u64::MAX, SavedFor::Request).inspect_err(|_| created.discard()).with_context(fail)?;
     FileStore::of(&target, &embedded::cache_folder()?).take_in(&target).iter().for_each(message::say);
+    drop(signals);
     let size = output::bytes(folder_bytes(&target));
     match stale {
         Some(stale) => message::say(format_args!("saved {size}, but {}", describe::staleness(stale))),

@@ -6,6 +6,7 @@ use crate::recorder::create_named;
 use crate::{embedded, exit, message, missing, output};
 use anyhow::{Context, Result};
 use clap::Args;
+use relive_processes::draft::DeferredSignals;
 use relive_session::record::folder_bytes;
 use relive_session::replay::trimming::TrimError;
 use relive_session::replay::{Allow, Replayer};
@@ -42,6 +43,7 @@ pub(super) fn run(options: &TrimArgs) -> Result<u8> {
     let allow = Allow { processor: options.allow_processor, ..Allow::default() };
     let replayer = Replayer::open(&folder, &embedded::runtime()?, allow)?;
     let replayer = if options.quiet { replayer } else { replayer.showing_progress(message::status) };
+    let signals = DeferredSignals::new()?;
     let created = create_named(&options.output)?;
     let target = created.path.clone();
     let trimmed = replayer.trim(options.keep_last, &target);
@@ -49,6 +51,7 @@ pub(super) fn run(options: &TrimArgs) -> Result<u8> {
         let _ = clear_trace(&target);
         created.remove_if_unused();
     }
+    drop(signals);
     match trimmed {
         Err(TrimError::Interrupted(signal)) => return Ok(exit::of_signal(signal)),
         trimmed => trimmed.with_context(|| format!("trim {}", folder.display()))?,

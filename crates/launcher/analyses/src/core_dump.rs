@@ -78,18 +78,19 @@ pub fn write(replayer: Replayer, number: u32, at: Option<Moment>, file: &File) -
     }
     let replayer = crate::logical::for_process(replayer, number)?;
     let blocked = BlockedSignals::new()?;
+    let check_signals = || blocked.poll_termination().map(CoreError::Interrupted).map_or(Ok(()), Err);
     let divergence = RefCell::new(None);
     let mut notify = |note| {
         if let Note::Diverged(report) = note {
             divergence.replace(Some(report.headline));
         }
     };
-    let mut inspector = Inspector::start(&replayer, &blocked, number, &mut notify)?;
+    let started = Inspector::start(&replayer, &blocked, number, &mut notify);
+    check_signals()?;
+    let mut inspector = started?;
     let arguments = inspector.arguments().unwrap_or_default();
     let reached = go(&mut inspector, at);
-    if let Some(signal) = blocked.poll_termination() {
-        return Err(CoreError::Interrupted(signal));
-    }
+    check_signals()?;
     let at = divergence.take().map_or(reached, |headline| Err(CoreError::Diverged(headline)))?;
     let mut halt = inspector.halt()?;
     let command = arguments.join(" ".as_ref()).to_string_lossy().into_owned();
@@ -102,6 +103,7 @@ pub fn write(replayer: Replayer, number: u32, at: Option<Moment>, file: &File) -
         &patches,
         file,
     )?;
+    check_signals()?;
     let sizes = halt.mappings.iter().filter(|it| it.is_readable()).map(|it| it.range.end - it.range.start);
     Ok(Written {
         at,

@@ -12,6 +12,8 @@ use crate::saved_files::{self, ImageFiles, SavedFiles, is_loader_file};
 use crate::source_facts;
 use crate::unpack::is_member;
 use collect::Collection;
+use relive_processes::draft::{Draft, folder_of};
+use relive_processes::private_folder::FILE_MODE;
 use relive_trace::error::ReadError;
 use relive_trace::manifest::Manifest;
 use relive_trace::opened::{self, FOUND_ONLY, OPENED};
@@ -21,6 +23,7 @@ use relive_trace::recording::Recording;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -100,7 +103,7 @@ struct Member {
 }
 
 /// Packs the trace in `folder` into the file `to`, which must not exist. `progress` is called with the bytes done and
-/// the total.
+/// the total. A failure or a termination signal leaves no file.
 ///
 /// # Errors
 /// [`PackError`] if the trace or a file that it needs is unusable, or `to` cannot be written.
@@ -116,21 +119,24 @@ pub fn pack(folder: &Path, to: &Path, progress: &mut dyn FnMut(u64, u64)) -> Res
     let binaries = members.iter().map(|member| &member.source).chain(&sources).map(PathBuf::as_path);
     let known = source_facts::open(folder, &recording);
     // The trace may be read-only.
-    let facts = source_facts::complete(&known, binaries, to.parent().unwrap_or(to)).map_err(unwritable)?;
+    let facts = source_facts::complete(&known, binaries, folder_of(to)).map_err(unwritable)?;
     if let Some(file) = &facts {
-        let bytes = file.as_file().metadata().map_err(unwritable)?.len();
-        members.push(Member { name: source_facts::FILE.to_owned(), source: file.path().to_owned(), bytes });
+        let bytes = file.metadata().map_err(unwritable)?.len();
+        let source = format!("/proc/self/fd/{}", file.as_raw_fd()).into();
+        members.push(Member { name: source_facts::FILE.to_owned(), source, bytes });
     }
     for (number, (file, source)) in index.files.iter().zip(sources).enumerate() {
         members.push(Member { name: write::content_name(number), source, bytes: file.bytes });
     }
     let before = members.iter().map(|member| member.bytes).sum();
     let mut done = 0;
-    let after = write::write(to, &mut index, &members, &mut |bytes| {
+    let draft = Draft::new(to, FILE_MODE).map_err(unwritable)?;
+    let after = write::write(&mut draft.stream(), &mut index, &members, &mut |bytes| {
         done += bytes;
         progress(done, before);
     })
     .map_err(|failed| failed.into_pack_error(folder, to))?;
+    draft.create().map_err(unwritable)?;
     Ok(PackStats { before, after, files: index.files.len(), unrecorded: recorded_files::unrecorded(&recording) })
 }
 

@@ -4,14 +4,15 @@
 
 use crate::saved_files::{self, SavedFiles};
 use relive_debuginfo::names::DEBUG_ROOT;
+use relive_processes::private_folder;
 use relive_sources::{Facts, Sources};
 use relive_trace::recording::Recording;
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
-use tempfile::NamedTempFile;
 
 /// The name of the file in the trace's folder.
 pub(crate) const FILE: &str = "sources.json";
@@ -44,27 +45,28 @@ pub fn save(folder: &Path, sources: &Sources) -> io::Result<()> {
     let mut facts = sources.facts();
     facts.merge(before.clone());
     if facts != before {
-        written(&facts, folder)?.persist(folder.join(FILE))?;
+        private_folder::replace(&folder.join(FILE), facts.to_json())?;
     }
     Ok(())
 }
 
-/// Writes all that an analysis of these `binaries` could ask into a temporary file in `place`, for a pack. `None` if
+/// Writes all that an analysis of these `binaries` could ask into a file without a name in `place`, for a pack. `None` if
 /// nothing is known.
 pub(crate) fn complete<'a>(
     sources: &Sources,
     binaries: impl Iterator<Item = &'a Path>,
     place: &Path,
-) -> io::Result<Option<NamedTempFile>> {
+) -> io::Result<Option<File>> {
     for binary in binaries {
         sources.learn_all(binary, &[DEBUG_ROOT.into()]);
     }
     let facts = sources.facts();
-    (facts != Facts::default()).then(|| written(&facts, place)).transpose()
-}
-
-fn written(facts: &Facts, folder: &Path) -> io::Result<NamedTempFile> {
-    let mut file = NamedTempFile::new_in(folder)?;
+    if facts == Facts::default() {
+        return Ok(None);
+    }
+    let mut file = tempfile::tempfile_in(place)?;
+    // The pack opens it again, whatever the umask is. Some file systems have no modes.
+    let _ = file.set_permissions(Permissions::from_mode(private_folder::FILE_MODE));
     file.write_all(&facts.to_json())?;
-    Ok(file)
+    Ok(Some(file))
 }

@@ -2,10 +2,12 @@
 //!
 //! The file is untrusted. It is first checked against the length and checksum in its header. Only member names that
 //! `relive pack` produces are accepted, and no more bytes than the header declares. Symbolic links are created last, so
-//! that no file is written through one. The folder gets its final name only when it is complete.
+//! that no file is written through one. The folder gets its final name only when it is complete, and a failure
+//! or a termination signal leaves nothing.
 
 mod archive;
 
+use relive_processes::draft::{DeferredSignals, folder_of};
 use relive_processes::private_folder;
 use relive_processes::procfs;
 use relive_trace::derived::DERIVED;
@@ -156,23 +158,29 @@ impl PackedTrace {
         if fs::symlink_metadata(folder).is_ok() {
             return Err(write(io::ErrorKind::AlreadyExists.into()));
         }
-        let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let parent = folder_of(folder);
         self.check_space(parent)?;
         let name = folder.file_name().unwrap_or_default().to_string_lossy();
         let fresh = parent.join(format!("{UNFINISHED}{}.{name}", std::process::id()));
+        let signals = DeferredSignals::new().map_err(write)?;
         private_folder::create(&fresh).map_err(write)?;
-        let done = self.fill(&fresh, progress).and_then(|()| fs::rename(&fresh, folder).map_err(write));
+        let done = self.fill(&fresh, &signals, progress).and_then(|()| fs::rename(&fresh, folder).map_err(write));
         if done.is_err() {
             let _ = fs::remove_dir_all(&fresh);
         }
         done
     }
 
-    fn fill(&self, folder: &Path, progress: &mut dyn FnMut(u64, u64)) -> Result<(), UnpackError> {
+    fn fill(
+        &self,
+        folder: &Path,
+        signals: &DeferredSignals,
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<(), UnpackError> {
         let read = |cause| UnpackError::Read { path: self.path.clone(), cause };
         let mut file = self.file.try_clone().map_err(read)?;
         file.seek(SeekFrom::Start(HEAD_BYTES as u64)).map_err(read)?;
-        let decoder = zstd::Decoder::new(file).map_err(read)?;
+        let decoder = signals.interrupting(zstd::Decoder::new(file).map_err(read)?);
         let all = self.head.unpacked;
         archive::unpack(decoder, all, folder, &mut |done| progress(done, all)).map_err(|failed| match failed {
             archive::Failed::Malformed(why) => UnpackError::Malformed { path: self.path.clone(), why },

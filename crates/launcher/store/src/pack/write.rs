@@ -1,12 +1,9 @@
 //! Writes the packed file: a header with lengths and a checksum, followed by a tar archive compressed with zstd.
-//!
-//! The file is written under a temporary name, and gets its final name only when it is complete.
 
 use super::{Member, PackError};
-use relive_processes::private_folder;
 use relive_trace::packed::{CONTENTS, HEAD_BYTES, Head, INDEX, Index};
 use relive_trace::reader::checksum;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -39,33 +36,9 @@ pub(super) fn content_name(number: usize) -> String {
     format!("{CONTENTS}/{number:05}")
 }
 
-/// Writes the packed file `to` through a temporary file. Returns its length.
+/// Fills the empty `file`, and returns its length.
 pub(super) fn write(
-    to: &Path,
-    index: &mut Index,
-    members: &[Member],
-    progress: &mut dyn FnMut(u64),
-) -> Result<u64, Failed> {
-    let name = to.file_name().unwrap_or_default().to_string_lossy();
-    let fresh = to.with_file_name(format!(".{name}.{}", std::process::id()));
-    let file = private_folder::create_file(&fresh);
-    let written = file.map_err(Failed::Writing).and_then(|mut file| {
-        let bytes = write_file(&mut file, index, members, progress)?;
-        // Never overwrite: `link` fails on an existing file where `rename` would replace it. `rename` is the fallback
-        // for file systems without hard links.
-        let named = match fs::hard_link(&fresh, to) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => fs::rename(&fresh, to),
-            named => named,
-        };
-        named.map_err(Failed::Writing)?;
-        Ok(bytes)
-    });
-    let _ = fs::remove_file(&fresh);
-    written
-}
-
-fn write_file(
-    file: &mut File,
+    file: &mut (impl Read + Write + Seek),
     index: &mut Index,
     members: &[Member],
     progress: &mut dyn FnMut(u64),
@@ -82,7 +55,7 @@ fn write_file(
 }
 
 fn write_body(
-    file: &mut File,
+    file: &mut impl Write,
     index: &mut Index,
     members: &[Member],
     progress: &mut dyn FnMut(u64),
