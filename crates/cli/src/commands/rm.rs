@@ -24,7 +24,7 @@ pub(super) fn run(options: &RmArgs) -> Result<u8> {
     let store = Store::from_environment()?;
     let mut status = 0;
     let resolved: Vec<_> = if options.all {
-        store.list()?.into_iter().map(|entry| Ok(entry.path)).collect()
+        store.removable()?.into_iter().map(Ok).collect()
     } else {
         // Resolved before anything is removed: `latest` named twice means one trace, not two.
         options.traces.iter().map(|named| store.resolve(Some(named))).collect()

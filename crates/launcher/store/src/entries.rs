@@ -47,6 +47,14 @@ impl Store {
         Ok(entries)
     }
 
+    /// Like [`Self::list`], without the folders that only have a file with a name that a trace has too.
+    ///
+    /// # Errors
+    /// As [`Self::list`].
+    pub fn removable(&self) -> Result<Vec<PathBuf>, StoreError> {
+        Ok(self.list()?.into_iter().map(|entry| entry.path).filter(|path| removal::is_trace(path)).collect())
+    }
+
     /// Removes the trace at `path`, as returned by [`Store::resolve`]. If `latest` pointed at it, the link moves to the
     /// newest remaining trace. The folder stays if it also has files that relive has not made.
     ///
@@ -54,6 +62,9 @@ impl Store {
     /// [`StoreError::NotATrace`] if `path` is not a trace; [`StoreError::Remove`] if removing it fails.
     pub fn remove(&self, path: &Path) -> Result<(), StoreError> {
         let path = check(path.to_owned())?;
+        if !removal::is_trace(&path) {
+            return Err(StoreError::NotATrace { path, why: "none of its files is from a recording" });
+        }
         let was_latest = fs::canonicalize(self.root.join(LATEST)).is_ok_and(|latest| latest == path);
         removal::remove_trace(&path).map_err(|cause| StoreError::Remove { path: path.clone(), cause })?;
         if was_latest {

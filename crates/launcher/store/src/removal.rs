@@ -1,12 +1,17 @@
 //! Removes a trace from its folder, and nothing else.
 //!
 //! The folder may also hold files of the user, such as the report of a test that was recorded with `-o results`. So
-//! relive removes the names that it gives to its own files, which `docs/trace-format.md` lists.
+//! relive removes the names that it gives to its own files, which `docs/trace-format.md` lists. Other programs use some of
+//! those names too, such as `manifest.json`, so `recognise` looks into such a file.
+
+mod recognise;
+
+pub(crate) use recognise::is_trace;
 
 use crate::ring::Ring;
-use crate::{HUNT_PREFIX, RECIPE, event_log, file_store, solution, source_facts};
+use crate::{HUNT_PREFIX, event_log, file_store};
 use relive_trace::derived::{ATOMICS_REFUTED, DERIVED, FAILED_LOOKUP, INVALIDATED};
-use relive_trace::job::{JOB, Job};
+use relive_trace::job::JOB;
 use relive_trace::manifest::MANIFEST;
 use relive_trace::mpi::marks;
 use relive_trace::packed::{INDEX, Index};
@@ -27,17 +32,13 @@ const RECORDED: [&str; 9] = [
     marks::WINDOWS,
     marks::WARNED,
 ];
-/// The files that replays and analyses add.
-const DERIVED_FILES: [&str; 14] = [
+/// The files that replays and analyses add, besides the JSON objects.
+const DERIVED_FILES: &[&str] = &[
     DERIVED,
     ".derived.order.new",
     INVALIDATED,
     ATOMICS_REFUTED,
     FAILED_LOOKUP,
-    solution::FILE,
-    source_facts::FILE,
-    RECIPE,
-    "races.json",
     "decisive-switch.json",
     "unchecked",
     marks::REGENERATED,
@@ -174,19 +175,18 @@ fn is_packed(folder: &Path) -> bool {
 }
 
 fn is_own_file(folder: &Path, name: &str, contents: Contents) -> bool {
-    // A damaged trace must be removable too. But a running test may have replaced the manifest by a file of its own.
     let is_whole_trace = contents == Contents::All;
     match name {
-        MANIFEST => is_whole_trace || relive_trace::manifest::Manifest::read(folder).is_ok(),
-        JOB => is_whole_trace || Job::read(folder).is_ok(),
+        // A damaged trace must be removable too. But a running test may have replaced the manifest by a file of its own.
+        MANIFEST | JOB => {
+            recognise::is_own_json(folder, name) || is_whole_trace && recognise::is_damaged_json(folder, name)
+        }
         INDEX => is_packed(folder),
         _ if RECORDED.contains(&name) || is_data_file(name) || is_copy(name) || name.starts_with(".job.json.") => true,
         // The library level removes its own files after a failed recording.
         _ => {
             is_whole_trace
-                && (DERIVED_FILES.contains(&name)
-                    || name.ends_with(".part.json")
-                    || name.strip_suffix(".tape").is_some())
+                && (DERIVED_FILES.contains(&name) || recognise::is_own_json(folder, name) || recognise::is_tape(name))
         }
     }
 }
@@ -266,7 +266,7 @@ mod tests {
     #[test]
     fn a_link_in_a_trace_is_not_followed() {
         let parent = tempfile::tempdir().unwrap();
-        create(parent.path(), &["t/p00000.trace", "t/races.json", "t/learn.17/x", "other/p00000.trace"]);
+        create(parent.path(), &["t/p00000.trace", "t/derived.order", "t/learn.17/x", "other/p00000.trace"]);
         std::os::unix::fs::symlink("../other", parent.path().join("t/passing")).unwrap();
         remove_trace(&parent.path().join("t")).unwrap();
         let left: Vec<_> = fs::read_dir(parent.path().join("t")).unwrap().map(|it| it.unwrap().file_name()).collect();
