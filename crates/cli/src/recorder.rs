@@ -113,7 +113,7 @@ pub(crate) fn record_into(
             accesses: ordered_accesses,
             quiet: options.quiet,
             redacted: &options.redact_env,
-            limits: Limits { duration: options.duration, bytes: options.max_size },
+            limits: limits_of(options),
             flight: flight::options(options),
             wait: options.wait,
             memory: memory.unwrap_or(&empty),
@@ -143,6 +143,11 @@ pub(crate) fn record_into(
         })?;
     }
     Ok((folder, recorded))
+}
+
+fn limits_of(options: &RecordArgs) -> Limits {
+    let spares_disk = options.keep_failed || options.spare_disk;
+    Limits { duration: options.duration, bytes: options.max_size, spares_disk }
 }
 
 /// The level that the options ask for. `--level auto` starts from the sync level. `--chaos` schedules the threads of a

@@ -136,6 +136,9 @@ pub(crate) struct RecordArgs {
     /// The time between the moments at which a trace of the syscall level can be trimmed
     #[arg(long, hide = true, value_parser = positive_time)]
     pub(crate) mark_every: Option<Duration>,
+    /// Stop recording before the disk is full, as a rank of a job under --keep-failed
+    #[arg(long, hide = true)]
+    pub(crate) spare_disk: bool,
     /// Stop recording after this time, such as 90s or 10m; the program keeps running
     #[arg(long, value_name = "TIME", value_parser = crate::flags::time)]
     pub(crate) duration: Option<Duration>,
@@ -164,6 +167,7 @@ impl RecordArgs {
         Self {
             output: None,
             keep_failed: false,
+            spare_disk: false,
             order_only: false,
             require_inputs: true,
             messages: false,

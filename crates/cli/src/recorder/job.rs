@@ -223,6 +223,7 @@ fn rank_command(options: &RecordArgs, folder: &Path, chaos: Option<&Chaos>) -> R
         (options.level == Level::Serial, "--level=serial"),
         (options.level == Level::Sync, "--level=sync"),
         (options.quiet, "--quiet"),
+        (options.keep_failed, "--spare-disk"),
     ];
     flags.into_iter().filter(|(is_given, _)| *is_given).for_each(|(_, flag)| add(flag, None));
     add("--", None);

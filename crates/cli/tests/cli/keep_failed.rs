@@ -1,6 +1,7 @@
 //! `relive record --keep-failed`, alone and under test runners.
 
 pub(crate) mod builds;
+mod disk;
 mod interference;
 mod own_files;
 

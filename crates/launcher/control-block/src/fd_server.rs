@@ -13,6 +13,7 @@ use relive_store::file_store::FileStore;
 use relive_sys::linux::copy_file::{self, Shared};
 use relive_sys::linux::syscall;
 use relive_trace::control::IN_USE;
+use relive_trace::control::disk;
 use relive_trace::fd_passing::{FdRequest, REQUEST_BYTES, name};
 use relive_trace::opened::OPENED;
 use relive_trace::recording::inputs_name;
@@ -183,7 +184,8 @@ impl Files {
         let store = FileStore::of(&self.folder, self.runtime.cache());
         let store = CString::new(store.create().unwrap_or(Path::new("")).as_os_str().as_bytes())?;
         let is_required = label.is_empty() || saved_files::changed_since(stat.status_changed, self.shared.start()?);
-        let shared = Shared { fd, bytes: stat.size, store: &store, key: stat.key(), is_required };
+        let reserve_bytes = disk::reserve_bytes(self.shared.control().flags, stat.size);
+        let shared = Shared { fd, bytes: stat.size, store: &store, key: stat.key(), is_required, reserve_bytes };
         if copy_file::save_shared(&folder, name.as_bytes(), &shared) {
             Ok(())
         } else {

@@ -21,7 +21,7 @@ use relive_processes::launch::Runtime;
 use relive_processes::procfs;
 use relive_store::data_file::{self, Series};
 use relive_sys::linux::constants::errno::EIO;
-use relive_trace::control::{IN_USE, ProcessSlot, claim};
+use relive_trace::control::{IN_USE, ProcessSlot, claim, disk};
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::thread::futex;
 use std::collections::BTreeMap;
@@ -208,7 +208,10 @@ impl Work {
         let is_new = reserved == 0 && self.disk_space.get().is_some() && procfs::runs_and_is_younger(pid);
         let file = slot.process.load(Acquire);
         let path = self.series.path(&self.folder, file);
-        match data_file::grow(&path, reserved, wanted) {
+        let control = self.shared.control();
+        let reserve = disk::reserve_bytes(control.flags, control.bytes_used.load(Relaxed));
+        let room = data_file::check_room(&self.folder, wanted - reserved, reserve);
+        match room.and_then(|()| data_file::grow(&path, reserved, wanted)) {
             Ok(()) => slot.reserved.store(wanted, Release),
             Err(error) => {
                 log::debug!("pid {pid} stops writing {}, which cannot grow to {wanted} bytes: {error}", path.display());

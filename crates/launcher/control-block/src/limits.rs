@@ -19,6 +19,8 @@ pub struct Limits {
     pub duration: Option<Duration>,
     /// The largest size of the trace, in bytes.
     pub bytes: Option<u64>,
+    /// Stop as on a full disk while [a reserve](relive_trace::control::disk) is still free.
+    pub spares_disk: bool,
 }
 
 /// The lower bound on the duration limit. It keeps the launcher from busy-waiting for the program to start. At that

@@ -404,7 +404,8 @@ fn flags_of(options: &RecordOptions<'_>) -> u32 {
         (false, true) => flag::TEST,
         (false, false) => 0,
     };
-    membarrier_flag() | environment | level | quiet | test | options.syscall_level.flags()
+    let disk = if options.limits.spares_disk { flag::SPARES_DISK } else { 0 };
+    membarrier_flag() | environment | level | quiet | test | disk | options.syscall_level.flags()
 }
 
 /// The flag of the control block that says whether `membarrier` works.

@@ -5,6 +5,7 @@
 //! raise `SIGBUS`.
 
 use relive_processes::file_limit;
+use relive_sys::linux::copy_file;
 use relive_trace::bytes::{read_file_header, write_file_header};
 use relive_trace::compressed;
 use relive_trace::layout::{self, FILE_HEADER_BYTES, FileHeader, WINDOW_BYTES, end, stop};
@@ -13,6 +14,7 @@ use rustix::io::Errno;
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind};
 use std::mem::offset_of;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -66,6 +68,15 @@ pub fn grow(path: &Path, reserved: u64, wanted: u64) -> io::Result<()> {
         write_zeros(&file, reserved, wanted)?;
     }
     Ok(())
+}
+
+/// Checks that `bytes` more in `folder` would leave `reserve` bytes free.
+///
+/// # Errors
+/// `ENOSPC` if not.
+pub fn check_room(folder: &Path, bytes: u64, reserve: u64) -> io::Result<()> {
+    let has_room = |folder: File| copy_file::has_room(folder.as_raw_fd().cast_unsigned(), bytes, reserve);
+    if reserve == 0 || File::open(folder).map_or(true, has_room) { Ok(()) } else { Err(Errno::NOSPC.into()) }
 }
 
 /// Restores the owner's permissions whatever the umask is, because the recorded process opens the file by name.

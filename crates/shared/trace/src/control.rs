@@ -19,6 +19,7 @@ pub use shared::{SharedFile, SharedLine, SharedObject};
 
 pub mod children;
 pub mod debugger;
+pub mod disk;
 mod divergence;
 pub mod first_text;
 pub mod flag;

@@ -14,10 +14,13 @@ use relive_processes::program::{Program, ProgramError, checks_leaks};
 use relive_processes::wrapper::{become_unrecorded, end_as, test_name};
 use relive_session::record::{RecordError, has_passed};
 use relive_store::Store;
+use relive_store::data_file::check_room;
 use relive_store::removal::TraceFolder;
 use relive_sys::image::sanitizer::LEAK_CHECK_OBSTACLE;
 use relive_sys::linux::tight_limit::TightLimit;
+use relive_trace::control::disk::RESERVE_BYTES_MIN;
 use relive_trace::interference::{Interference, Kind};
+use relive_trace::layout::WINDOW_BYTES;
 use rustix::fs::{Access, access};
 use std::ffi::OsString;
 use std::fs::File;
@@ -35,7 +38,7 @@ pub(super) fn run(options: &RecordArgs) -> Result<u8> {
         Err(error) if can_start(&error) => return Err(fall_back(error.into(), options)),
         found => found.map_err(with_exit_code)?,
     };
-    let created = check_fit(&program, options).and_then(|()| create(options));
+    let created = check_fit(&program, options).and_then(|()| create(options)).and_then(with_room);
     let folder = created.map_err(|error| fall_back(error, options))?;
     let (outcome, interference) = record(options, &program, folder.clone()).map_err(|error| {
         let has_started = folder.path.join(relive_trace::job::JOB).exists();
@@ -111,6 +114,15 @@ fn create(options: &RecordArgs) -> Result<TraceFolder> {
         return Ok(TraceFolder::created(std::path::absolute(reserved)?));
     };
     create_named(folder)
+}
+
+/// Gives the folder up if even the smallest trace would take space that the test may need.
+fn with_room(folder: TraceFolder) -> Result<TraceFolder> {
+    if check_room(&folder.path, WINDOW_BYTES, RESERVE_BYTES_MIN).is_err() {
+        folder.remove_if_unused();
+        bail!("the disk of {} is nearly full; free some space or set RELIVE_TRACE_DIR", folder.path.display());
+    }
+    Ok(folder)
 }
 
 fn record(options: &RecordArgs, program: &Program, folder: TraceFolder) -> Result<(Outcome, Vec<Interference>)> {

@@ -11,7 +11,7 @@ use core::mem::offset_of;
 use relive_sys::linux::constants::PATH_MAX;
 use relive_sys::linux::copy_file::{self, Content, Shared, save_file, save_shared};
 use relive_sys::linux::syscall::{self, Stat};
-use relive_trace::control::{Control, FOLDER_BYTES_MAX, mode};
+use relive_trace::control::{Control, FOLDER_BYTES_MAX, disk, mode};
 use relive_trace::fd_passing::FdRequest;
 use relive_trace::fnv;
 use relive_trace::layout::NONE;
@@ -38,6 +38,8 @@ struct SavedFiles {
     store: [u8; FOLDER_BYTES_MAX + 1],
     /// In a recording that saves files: when it began.
     since: Option<[u64; 2]>,
+    /// In a recording: the flags of the control block.
+    flags: u32,
     entries: [Entry; ENTRIES],
     count: usize,
 }
@@ -52,6 +54,7 @@ static SAVED: SingleThreaded = SingleThreaded(UnsafeCell::new(SavedFiles {
     folder: [0; FOLDER_BYTES_MAX + 1],
     store: [0; FOLDER_BYTES_MAX + 1],
     since: None,
+    flags: 0,
     entries: [Entry { hash: 0, version: [0; 3], identity: [0; 2], source: 0 }; ENTRIES],
     count: 0,
 }));
@@ -74,6 +77,7 @@ pub(crate) fn start(control: u32, session_mode: u32, started_by: Option<&[u8]>) 
     let word = |at: usize| field(control, at).map(u64::from_le_bytes);
     if session_mode == mode::RECORD {
         syscall::read_at(control, &mut saved.store[..FOLDER_BYTES_MAX], offset_of!(Control, file_store) as u64);
+        saved.flags = u32::from_le_bytes(field(control, offset_of!(Control, flags))?);
         let at = offset_of!(Control, save_files_since);
         saved.since = Some([word(at)?, word(at + size_of::<u64>())?]).filter(|&since| since != [u64::MAX; 2]);
         return Some(());
@@ -127,7 +131,9 @@ pub(crate) fn opened(path: &CStr, fd: u32, stat: &Stat) {
     let hash = present_hash(path);
     let name = Name::new(path.to_bytes(), hash, stat.version());
     let is_required = changed_since(stat.status_changed, since);
-    let file = Shared { fd, bytes: stat.size, store: text(&saved().store), key: stat.key(), is_required };
+    let reserve_bytes = disk::reserve_bytes(saved().flags, stat.size);
+    let file =
+        Shared { fd, bytes: stat.size, store: text(&saved().store), key: stat.key(), is_required, reserve_bytes };
     if !save_shared(text(&saved().folder), name.as_bytes(), &file) {
         save_through_launcher(fd, hash, &name);
     }

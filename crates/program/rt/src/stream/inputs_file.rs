@@ -9,8 +9,9 @@ use crate::state::{control, launcher_fds};
 use crate::stream::limit;
 use core::sync::atomic::{AtomicU64, Ordering};
 use relive_sys::linux::constants::neg_errno;
-use relive_sys::linux::{spare_fds, syscall};
+use relive_sys::linux::{copy_file, spare_fds, syscall};
 use relive_sys::sync::lock::{Guard, Lock};
+use relive_trace::control::disk;
 use relive_trace::fd_passing::FdRequest;
 use relive_trace::layout::{WINDOW_BYTES, stop};
 
@@ -61,7 +62,7 @@ pub(crate) unsafe fn append(total: u64, ranges: crate::stream::writer::Ranges<'_
     // Writing beyond the program's limit on file size would send it SIGXFSZ.
     let raised = if offset + total > file_limit() { Some(RaisedFileLimit::enter(offset + total)?) } else { None };
     let write = |fd: u32| {
-        let (mut at, mut complete) = (offset, true);
+        let (mut at, mut complete) = (offset, has_room(fd, offset, total));
         ranges(&mut |address, length| {
             // Never write past the allotted space, even if a length has changed meanwhile: it belongs to another call.
             let length = length.min((offset + total - at) as usize);
@@ -88,6 +89,13 @@ pub(crate) unsafe fn append(total: u64, ranges: crate::stream::writer::Ranges<'_
             .store(u64::from(control::file()) << 32 | (written / WINDOW_BYTES), Ordering::Release);
     }
     Ok(offset)
+}
+
+/// Whether `bytes` at `offset` leave the disk's reserve. Only a write that reaches a new window asks the file system.
+fn has_room(fd: u32, offset: u64, bytes: u64) -> bool {
+    let control = control::control_block();
+    let reserve = disk::reserve_bytes(control.flags, control.bytes_used.load(Ordering::Relaxed));
+    offset / WINDOW_BYTES == (offset + bytes) / WINDOW_BYTES || copy_file::has_room(fd, bytes, reserve)
 }
 
 /// The soft `RLIMIT_FSIZE`. It can be cached because the system calls that change it are intercepted.

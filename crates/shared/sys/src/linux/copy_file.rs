@@ -48,6 +48,8 @@ pub struct Shared<'a> {
     pub key: u64,
     /// Make a copy even if that leaves little free space.
     pub is_required: bool,
+    /// The space that even such a copy must leave.
+    pub reserve_bytes: u64,
 }
 
 /// Like [`save_file`], but makes a hard link if the store has the file, and else adds the copy to the store.
@@ -66,8 +68,8 @@ pub fn save_shared(folder: &CStr, name: &[u8], file: &Shared<'_>) -> bool {
         {
             return Some(());
         }
-        let is_short = file_system(folder).is_some_and(|system| system.free_bytes < file.bytes + SPARE_BYTES);
-        if is_short && !file.is_required {
+        let spare = if file.is_required { file.reserve_bytes } else { file.reserve_bytes.max(SPARE_BYTES) };
+        if !has_room(folder, file.bytes, spare) {
             return None;
         }
         fill(folder, name, Content::Whole(file.fd, file.bytes))?;
@@ -124,6 +126,11 @@ pub fn file_system(fd: u32) -> Option<FileSystem> {
     // A file system without a limit reports no blocks.
     let free_bytes = if blocks == 0 { u64::MAX } else { block_bytes.saturating_mul(free_blocks) };
     (result == 0).then_some(FileSystem { is_in_memory: kind == TMPFS_MAGIC, free_bytes })
+}
+
+/// Whether `bytes` more on the file system of `fd` would leave `reserve` free. Without a reserve, only a write can tell.
+pub fn has_room(fd: u32, bytes: u64, reserve: u64) -> bool {
+    reserve == 0 || file_system(fd).is_none_or(|system| system.free_bytes >= bytes.saturating_add(reserve))
 }
 
 fn in_folder<R>(folder: &CStr, operation: impl FnOnce(u32) -> Option<R>) -> Option<R> {

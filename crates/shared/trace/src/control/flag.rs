@@ -20,6 +20,8 @@ pub const RACES: u32 = 1 << 12;
 pub const RACES_WATCHED: u32 = 1 << 13;
 /// With [`RACES_WATCHED`]: collect the instructions that access watched bytes, instead of reporting races.
 pub const COLLECT_ACCESSES: u32 = 1 << 22;
+/// The recording stops before the disk is full; see [`super::disk`].
+pub const SPARES_DISK: u32 = 1 << 14;
 /// With [`RACES`]: log every read in every segment, so that no cache line's result depends on speculation.
 pub const EACH_READ: u32 = 1 << 24;
 /// With [`RACES`] or [`RACES_WATCHED`]: OpenMP's edges come from its constructs, and its runtime is not instrumented.

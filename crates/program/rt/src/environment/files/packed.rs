@@ -12,6 +12,7 @@ use relive_sys::image::address_map::Opened;
 use relive_sys::linux::constants::{O_APPEND, PATH_MAX};
 use relive_sys::linux::copy_file::{self, Shared};
 use relive_sys::linux::syscall::{self, Stat};
+use relive_trace::control::disk;
 use relive_trace::control::{FOLDER_BYTES_MAX, flag};
 use relive_trace::fd_passing::FdRequest;
 use relive_trace::opened::{HEAD_BYTES, INCOMPLETE, ROOT};
@@ -58,7 +59,8 @@ fn is_newer_than_recording(stat: &Stat) -> bool {
 pub(crate) fn save(name: &Name, fd: u32, stat: &Stat, key: u64) -> bool {
     let control = control::control_block();
     let is_required = is_newer_than_recording(stat);
-    let file = Shared { fd, bytes: stat.size, store: text(&control.file_store), key, is_required };
+    let reserve_bytes = disk::reserve_bytes(control.flags, stat.size);
+    let file = Shared { fd, bytes: stat.size, store: text(&control.file_store), key, is_required, reserve_bytes };
     saves_files() && stat.is_regular() && copy_file::save_shared(text(&control.source), name.as_bytes(), &file)
 }
 
