@@ -26,15 +26,25 @@ const LINE_BYTES_MAX: usize = 400;
 
 /// A runner's statement that no test ran.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{runner} ran no test: {evidence}; {}, or hunt with --allow-no-tests", self.advice())]
+#[error("{runner} ran no test{}: {evidence}; {}, or hunt with --allow-no-tests", self.limit(), self.advice())]
 pub struct NoTest {
     runner: String,
     evidence: String,
 }
 
 impl NoTest {
+    /// Which tests the statement is about.
+    fn limit(&self) -> &'static str {
+        if self.evidence.contains("xfailed") { " that is expected to pass" } else { "" }
+    }
+
     fn advice(&self) -> &'static str {
-        if self.evidence.contains("(cached)") { "add -count=1 to it" } else { "check its filter and its folder" }
+        match &self.evidence {
+            text if text.contains("(cached)") => "add -count=1 to it",
+            text if text.contains("xfailed") => "add --runxfail to it",
+            text if text.ends_with(" them") || text.ends_with(" runs none") => "give a command that runs them",
+            _ => "check its filter and its folder",
+        }
     }
 
     /// Judges a run that has exited with `status` by its processes, for runners that were told to print no summary.
@@ -162,7 +172,8 @@ mod tests {
     const CTEST_SKIP: &str = "1/1 Test #1: a ......***Skipped   0.00 sec\n";
 
     fn runner_with(option: &str, text: &str, status: u8) -> Option<String> {
-        let judge = |has_runners| Run::new(text, &[option.into()], status, &HasRunners(has_runners)).judge();
+        let command: Vec<_> = option.split(' ').map(Into::into).collect();
+        let judge = |has_runners| Run::new(text, &command, status, &HasRunners(has_runners)).judge();
         assert_eq!(judge(false), None, "{text}");
         judge(true).map(|found| found.runner)
     }
@@ -183,6 +194,13 @@ mod tests {
         const FILTER: &str = "--test-name-pattern=typo";
         for (name, option, text) in [
             ("go test", "-list", "TestA\nok  \ta\t0.002s"),
+            ("cargo test", "cargo test --lib -- --list --format terse", "a: test"),
+            ("cargo test", "cargo +nightly -q test typo -- --list", ""),
+            ("cargo test", "./unit --list -q", "a: test\nb: benchmark"),
+            ("cargo test", "cargo test -q --no-run", ""),
+            ("cargo nextest", "cargo nextest --color never list", "a a"),
+            ("cargo nextest", "cargo nextest archive --archive-file a.tar.zst", ""),
+            ("cargo nextest", "cargo nextest r --no-run", ""),
             ("node --test", FILTER, "✔ a.test.js (51.2ms)\nℹ suites 0\nℹ pass 1"),
             ("node --test", FILTER, "ok 1 - a.test.js\n# suites 0\n# pass 1"),
         ] {
@@ -190,6 +208,18 @@ mod tests {
             assert_eq!(runner(text, 0), None, "{text}");
         }
         assert_eq!(runner_with(FILTER, "✔ a.test.js (1ms)\n✔ node.js (1ms)\nℹ suites 0\nℹ pass 2", 0), None);
+    }
+
+    #[test]
+    fn the_same_words_elsewhere_empty_nothing() {
+        for (command, text) in [
+            ("cargo run -- test --list --no-run", "a"),
+            ("cargo run", "mode: test"),
+            ("cargo nextest run list", ""),
+            ("cargo test -- --list", RUST),
+        ] {
+            assert_eq!(runner_with(command, text, 0), None, "{command}");
+        }
     }
 
     #[test]
@@ -205,6 +235,10 @@ mod tests {
             ("pytest", 5, "\x1b[33m==== \x1b[1m2 deselected\x1b[0m, 1 warning in 0.01s ====\x1b[0m"),
             ("pytest", 2, "no tests ran in 0.00s\nmake: *** [Makefile:2: check] Error 5"),
             ("pytest", 0, "sss [ 60%]\nss      [100%]"),
+            ("pytest", 0, "x [100%]\n1 xfailed in 0.01s"),
+            ("pytest", 0, "1 skipped, 2 xfailed, 1 warning in 0.01s"),
+            ("pytest", 0, "xs [100%]"),
+            ("cargo nextest", 0, "Stress test [ 0.001s] iteration 1/2: 0 tests run: 0 passed, 1 skipped"),
             ("pytest", 0, "sss [ 3/10]\nsssssss [10/10]"),
             ("unittest", 0, "s\nRan 1 test in 0.000s\n\nOK (skipped=1)"),
             ("node --test", 0, "ok 1 - a.js # SKIP test name does not match pattern\n# pass 0"),
@@ -239,6 +273,10 @@ mod tests {
             (0, "[WARNING] Tests run: 2, Failures: 0, Errors: 0, Skipped: 1"),
             (0, "ok  \ta\t0.002s [no tests to run]\nok  \ta/b\t0.100s\tcoverage: 1.0% of statements"),
             (0, "1 passed, 2 deselected in 0.01s"),
+            (0, "1 passed, 1 xfailed in 0.01s"),
+            (0, "1 xfailed, 1 xpassed in 0.01s"),
+            (0, "1 failed, 1 xfailed in 0.01s"),
+            (0, &format!("{NO_RUST}\nStress test [ 0.009s] iteration 2/2: 1 test run: 1 passed, 0 skipped")),
             (0, "sss [ 60%]\ns.      [100%]"),
             (0, ".ss [ 60%]\nss      [100%]"),
             (0, &format!("{CTEST_SKIP}100% tests passed, 0 tests failed out of 2")),

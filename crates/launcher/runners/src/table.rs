@@ -49,14 +49,16 @@ pub(super) const RUNNERS: &[Runner] = &[
     ], correct: of_go, ..PLAIN },
     Runner { name: "cargo nextest", signs: &[Program("cargo-nextest")], statuses: &[4], lines: &[
         Zero("error: no tests to run*"), Ran("Summary [*] {} test* run*"),
-    ], ..PLAIN },
+        Ran("Stress test [*] iteration *: {} test* run*"),
+    ], correct: of_nextest, ..PLAIN },
     Runner { name: "cargo test", signs: &[Program("cargo"), Code(LIBTEST)], lines: &[
         Zero("test result: ok. 0 passed; 0 failed; * 0 measured;*"), Zero("{} test*, {} benchmark*"),
         Zero("Executable * (*)"), Ran("test result: *"),
     ], correct: of_cargo, ..PLAIN },
     Runner { name: "pytest", signs: &[Code("PYTEST_DISABLE_PLUGIN_AUTOLOAD")], statuses: &[4, 5], lines: &[
-        Zero("no tests ran in *s*"), Zero("*test* collected*in *s"), Ran("{} *passed* in *s*"), Ran("{} *failed* in *s*"),
-        Ran("{} *error* in *s*"), Zero("{} skipped* in *s*"), Zero("{} deselected* in *s*"), Zero("{} warning* in *s"),
+        Zero("no tests ran in *s*"), Zero("*test* collected*in *s"), Ran("{} *passed* in *s*"), Ran("{} failed* in *s*"),
+        Ran("{} *error* in *s*"), Zero("{} skipped* in *s*"), Zero("{} xfailed* in *s*"),
+        Zero("{} deselected* in *s*"), Zero("{} warning* in *s"),
     ], correct: of_pytest, ..PLAIN },
     Runner { name: "unittest", signs: &[Code("TextTestRunner")], statuses: &[5], lines: &[
         Ran("Ran {} test* in *s"), Skipped("OK (skipped={})"),
@@ -135,12 +137,38 @@ fn lacks_benchmarks_and_tests(run: &Run<'_>) -> bool {
     has_option("bench") && has_no_test && run.has_line("PASS") && !run.has_line("*Benchmark*")
 }
 
-/// A test with a `main` of its own prints no summary.
+/// nextest prints no summary if it only builds or lists its tests.
+fn of_nextest(run: &Run<'_>, said: Said) -> Said {
+    const COMMANDS: [&str; 7] = ["run", "r", "bench", "b", "list", "archive", "show-config"];
+    let mut words = run.command.iter().map(String::as_str).skip_while(|word| *word != "nextest");
+    match (said, words.find(|word| COMMANDS.contains(word))) {
+        (Said::Nothing, Some(name @ ("list" | "archive" | "show-config"))) => {
+            Said::NoTest(format!("its command {name} runs none"))
+        }
+        (Said::Nothing, Some(_)) if run.has_option("--no-run") => Said::NoTest("--no-run only builds them".to_owned()),
+        (said, _) => said,
+    }
+}
+
+/// A terse list, a quiet build and a test with a `main` of its own print no summary.
 fn of_cargo(run: &Run<'_>, said: Said) -> Said {
+    // A program that `cargo run` starts may have such options too.
+    let is_cargo = |word: &String| word.rsplit('/').next() == Some("cargo");
+    let mut words = run.command.iter().skip_while(|word| !is_cargo(word)).skip(1);
+    let is_test =
+        words.find(|word| !word.starts_with(['-', '+'])).is_some_and(|it| ["test", "t", "bench"].contains(&&**it));
+    let has_list = run.has_line("*: test") || run.has_line("*: benchmark");
+    let said = match said {
+        Said::Nothing if run.has_option("--list") && (is_test || has_list) => {
+            Said::NoTest("--list only lists them".to_owned())
+        }
+        Said::Nothing if run.has_option("--no-run") && is_test => Said::NoTest("--no-run only builds them".to_owned()),
+        said => said,
+    };
     if matches!(said, Said::NoTest(_)) && run.tree.has_test_of_cargo_without(LIBTEST) { Said::Ran } else { said }
 }
 
-/// pytest can be told to print no summary.
+/// pytest can be told to print no summary. It says `xfailed` whether or not such a test has run, and ignores its failure.
 fn of_pytest(run: &Run<'_>, said: Said) -> Said {
     const FOUND_NONE: u8 = 5;
     let is_named = run.command.iter().any(|word| word.rsplit('/').next() == Some("pytest"));
@@ -148,7 +176,8 @@ fn of_pytest(run: &Run<'_>, said: Said) -> Said {
         return Said::NoTest("it exited with 5".to_owned());
     }
     if said == Said::Nothing && has_only_skips_of_pytest(run) {
-        return Said::NoTest("it skipped every test".to_owned());
+        let what = if run.has_line("*x* [*]") { "every test was skipped or xfailed" } else { "it skipped every test" };
+        return Said::NoTest(what.to_owned());
     }
     said
 }
@@ -157,7 +186,8 @@ fn of_pytest(run: &Run<'_>, said: Said) -> Said {
 fn has_only_skips_of_pytest(run: &Run<'_>) -> bool {
     let is_progress = |line: &&String| matches("* [*^%]", line) || matches("* [*^/*^]", line);
     let mut rows = run.lines.iter().filter(is_progress).peekable();
-    rows.peek().is_some() && rows.all(|row| row.starts_with('s') && row.trim_start_matches('s').starts_with(" ["))
+    rows.peek().is_some()
+        && rows.all(|row| row.starts_with(['s', 'x']) && row.trim_start_matches(['s', 'x']).starts_with(" ["))
 }
 
 /// unittest counts a skipped class or subtest as skipped, but not as run. So only its letter or line for each test

@@ -1,6 +1,5 @@
 //! The JSON files that keep the accesses of an executable or library between recordings, under its key.
 
-use relive_processes::draft::Draft;
 use relive_trace::accesses::{HEAD_BYTES, key};
 use serde::Serialize;
 use std::fs::{self, File};
@@ -45,7 +44,9 @@ pub(super) fn write(path: &Path, content: &impl Serialize) -> io::Result<()> {
     text.push(b'\n');
     // A symbolic link that the user has named stays.
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    let draft = Draft::new(&path, 0o666)?;
-    draft.file().write_all(&text)?;
-    draft.replace()
+    let part = path.with_extension(format!("part{}", std::process::id()));
+    // The user chooses the folder. What another user has put there under this name must not be written to.
+    let _ = fs::remove_file(&part);
+    File::create_new(&part)?.write_all(&text)?;
+    fs::rename(&part, path)
 }

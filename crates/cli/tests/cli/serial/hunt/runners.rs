@@ -167,6 +167,30 @@ fn a_test_with_its_own_main_counts_where_cargo_has_built_it() {
 }
 
 #[test(full)]
+fn a_command_that_only_builds_or_lists_tests_is_refused() {
+    needs::NEXTEST.require();
+    let sandbox = Sandbox::new();
+    let script = r#"echo '#[test] fn a() {}' >lib.rs
+        printf '[workspace]\n[package]\nname = "p"\nedition = "2024"\n[lib]\npath = "lib.rs"\n' >Cargo.toml
+        cargo test -q --offline --no-run"#;
+    succeeds(&sandbox, script);
+    expect_no_test(&sandbox, "cargo test --offline --lib -- --list --format terse", "cargo test");
+    let cargo = r#"env PATH="$PATH:$GUESTS/../target/tools/conda/bin" cargo --offline"#;
+    for words in ["list", "run --no-run", "run --no-tests=pass --stress-count 2 typo"] {
+        expect_no_test(&sandbox, &format!("{cargo} nextest {words}"), "cargo nextest");
+    }
+}
+
+#[test(full)]
+fn pytest_is_refused_if_it_expects_every_test_to_fail() {
+    needs::program("pytest").require();
+    let sandbox = Sandbox::new();
+    succeeds(&sandbox, r"printf 'import pytest\n@pytest.mark.xfail(run=False)\ndef test_a(): pass\n' >test_a.py");
+    expect_no_test(&sandbox, "pytest -q", "pytest");
+    succeeds(&sandbox, "$RELIVE hunt -n 1 -- pytest -q --runxfail");
+}
+
+#[test(full)]
 fn skipped_tests_are_refused_only_if_there_are_no_others() {
     needs::PYTHON.require();
     let sandbox = Sandbox::new();
