@@ -3,6 +3,7 @@
 //
 //   node adapter.cjs [RELIVE [GDB]]
 const { basename } = require("node:path");
+const { readLaunch } = require("./configuration.cjs");
 const { Mover, hasSource } = require("./moves.cjs");
 const { endAll, listProcesses, startGdb, startServer } = require("./programs.cjs");
 const { Connection } = require("./protocol.cjs");
@@ -10,7 +11,7 @@ const { Connection } = require("./protocol.cjs");
 /** @typedef {import("@vscode/debugprotocol").DebugProtocol.Request} Request */
 /** @typedef {import("@vscode/debugprotocol").DebugProtocol.Response} Response */
 /** @typedef {import("@vscode/debugprotocol").DebugProtocol.Event} Event */
-/** @typedef {import("./programs.cjs").Launch} Launch */
+/** @typedef {import("./configuration.cjs").Launch} Launch */
 /** @typedef {import("./programs.cjs").Process} Process */
 
 /** The capabilities of gdb that the editor is not told of. */
@@ -23,6 +24,7 @@ const WITHHELD = {
   // gdb does not count the frames, and VS Code would then show only the first one after a step.
   supportsDelayedStackTraceLoading: false,
 };
+const NO_TRACE = "This is the latest trace, because the launch configuration names none in \"trace\".\n";
 const NO_SOURCE = "No frame has a source file here. Build with -g, or choose another \"process\" from `relive ps`.\n";
 
 /**
@@ -185,13 +187,13 @@ class Session {
    * @param {Mover} mover
    */
   async #launch(request, gdb, mover) {
-    /** @type {Launch} */
-    const launch = request.arguments ?? {};
+    const launch = readLaunch(request.arguments ?? {});
     const processes = await listProcesses(this.#programs.relive, launch);
     const chosen = chosenProcess(processes, launch.process);
     const isChild = chosen?.failed && chosen !== lastProgram(processes, processes[0]);
     const served = { process: isChild ? chosen.number : undefined, ...launch };
     const { target, server } = await startServer(this.#programs.relive, served, this.#print.bind(this));
+    if (!launch.trace) this.#print("console", NO_TRACE);
     // gdb would notice only at its next command.
     server.once("exit", (status, signal) => status !== 0 && this.#giveUp(ending("relive", status, signal)));
     // gdb asks the server for the program. From gdb 16 on, it attaches only after the second request.

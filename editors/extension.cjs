@@ -1,5 +1,6 @@
 // The part of the extension that runs in VS Code. It reads the settings, and chooses the debug adapter.
 const vscode = require("vscode");
+const { withHome } = require("./configuration.cjs");
 const { GDB_ARGUMENTS, checkGdb } = require("./programs.cjs");
 
 /**
@@ -10,7 +11,7 @@ const { GDB_ARGUMENTS, checkGdb } = require("./programs.cjs");
 function resolveDebugConfiguration(folder, given) {
   // Without a launch.json, the configuration is empty.
   const chosen = given.request ? given : { ...given, name: "Replay the latest trace", type: "relive", request: "launch" };
-  return chosen.request === "launch" ? { cwd: folder?.uri.fsPath, ...chosen } : chosen;
+  return chosen.request === "launch" ? { ...chosen, cwd: chosen.cwd || folder?.uri.fsPath } : chosen;
 }
 
 /**
@@ -23,7 +24,7 @@ async function createDebugAdapterDescriptor(session) {
   const gdb = settings.get("gdbPath", "") || "gdb";
   if (session.configuration.request === "attach") {
     await checkGdb(gdb);
-    return new vscode.DebugAdapterExecutable(gdb, GDB_ARGUMENTS);
+    return new vscode.DebugAdapterExecutable(withHome(gdb), GDB_ARGUMENTS);
   }
   // The editor's own Node.js runs the adapter, so the user needs none.
   const words = [require.resolve("./adapter.cjs"), relive, gdb];

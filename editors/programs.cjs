@@ -4,9 +4,10 @@ const { once } = require("node:events");
 const { statSync } = require("node:fs");
 const { join } = require("node:path");
 const { createInterface } = require("node:readline");
+const { withHome } = require("./configuration.cjs");
 
 /** @typedef {import("node:child_process").ChildProcessWithoutNullStreams} Child */
-/** @typedef {{ trace?: string, process?: number | string, rank?: number, cwd?: string }} Launch */
+/** @typedef {import("./configuration.cjs").Launch} Launch */
 /**
  * A row of `relive ps`.
  * @typedef {object} Process
@@ -42,7 +43,7 @@ let isEnding = false;
 async function start(program, words, remedy, cwd) {
   if (isEnding) throw new Error("The session has ended.");
   try {
-    const child = spawn(program, words, { cwd });
+    const child = spawn(withHome(program), words, { cwd });
     if (child.pid !== undefined) running.add(child.once("exit", () => running.delete(child)));
     await once(child, "spawn");
     return child;
@@ -119,7 +120,7 @@ function startRelive(relive, command, { trace, rank, cwd }) {
   }
   const words = rank === undefined ? [...command] : [...command, `--rank=${rank}`];
   // After `--`, `relive replay` would take the trace for an option of gdb.
-  if (trace) words.push(String(trace).replace(/^-/, "./-"));
+  if (trace) words.push(trace.replace(/^-/, "./-"));
   return start(relive, words, RELIVE_REMEDY, cwd);
 }
 

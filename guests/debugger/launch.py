@@ -141,6 +141,18 @@ def the_failed_process_is_the_default():
         expect(editor.launch(trace="tree", process=1), "main 30")
 
 
+def an_empty_key_has_its_default_and_a_tilde_is_home():
+    os.environ["HOME"] = os.getcwd()
+    with session() as editor:
+        place = editor.launch(trace="~/exit", rank=None, process="", cwd="/")
+        expect(place, "main 36")
+        assert "latest" not in editor.output, editor.output
+    subprocess.run([RELIVE, "record", "-q", "./program"], check=True)
+    with session() as editor:
+        expect(editor.launch(trace="", cwd="~"), "main 30")
+        assert "This is the latest trace" in editor.output, editor.output
+
+
 def stub(name, script):
     Path(name).write_text(f"#!/bin/sh\n{script}\n")
     Path(name).chmod(0o755)
@@ -159,6 +171,9 @@ def each_refusal_has_a_cause_and_a_remedy():
         ({}, {"trace": "none"}, ["none: no such trace", "relive ls"]),
         ({}, {"trace": "bare"}, ["recorded inputs", "without --order-only"]),
         ({}, {"trace": "bare", "process": "x"}, ["none runs x", "relive ps"]),
+        ({}, {"Trace": "bare"}, ['unknown key "Trace"', 'Write "trace"']),
+        ({}, {"trace": True}, ['"trace" is true', "a path or a name"]),
+        ({}, {"rank": [1]}, ['"rank" is [1]', "a number"]),
         ({}, {"cwd": "none"}, ['no folder "none"', '"cwd"']),
     ]:
         with session(**programs) as editor:
@@ -175,4 +190,5 @@ a_step_back_leaves_the_library_after_an_assertion()
 a_failing_status_stops_at_the_end_of_main()
 a_passing_run_stops_at_main_and_ends_with_the_editor()
 the_failed_process_is_the_default()
+an_empty_key_has_its_default_and_a_tilde_is_home()
 each_refusal_has_a_cause_and_a_remedy()
