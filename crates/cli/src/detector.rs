@@ -13,6 +13,7 @@ use relive_analyses::races::stops::{self, RaceStopError};
 use relive_analyses::races::{self, AnalysisExtras, Pass, RaceAnalysis, scope};
 use relive_binaries::ordered_accesses::{AccessLists, Declared, OrderedAccesses};
 use relive_checkpoints::race_stops::RaceStops;
+use relive_debuginfo::printable::printable_json;
 use relive_dump::describe;
 use relive_processes::program::final_obstacle;
 use relive_processes::restrictions::AddressSpaceLimit;
@@ -372,8 +373,10 @@ pub(crate) fn format_report(report: &Report, format: RacesFormat, colour: bool) 
     let mut text = String::new();
     match format {
         RacesFormat::Text => report.text(&mut text, Style { colour, ..Style::default() })?,
-        RacesFormat::Json => text = report.json(),
-        RacesFormat::Sarif => text = report.sarif(sarif::source_root(report.source_files()).as_deref()),
+        RacesFormat::Json => text = printable_json(&report.json()),
+        RacesFormat::Sarif => {
+            text = printable_json(&report.sarif(sarif::source_root(report.source_files()).as_deref()));
+        }
     }
     if !text.ends_with('\n') {
         text.push('\n');

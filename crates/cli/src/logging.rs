@@ -5,6 +5,7 @@
 
 use crate::message;
 use log::{LevelFilter, Log, Metadata, Record};
+use relive_debuginfo::printable::is_unprintable;
 use relive_processes::ENV_LOG;
 use relive_processes::redact::Pattern;
 use std::cmp::Reverse;
@@ -52,7 +53,7 @@ impl Log for Logger {
         for secret in &self.secrets {
             text = text.replace(secret, "[redacted]");
         }
-        let text = text.replace(char::is_control, " ");
+        let text = text.replace(is_unprintable, " ");
         let seconds = self.started.elapsed().as_secs_f64();
         // The process ID tells apart the ranks of an MPI job, which share their standard error.
         message::say(format_args!("debug: [{} {seconds:.3}s {}] {text}", std::process::id(), record.target()));

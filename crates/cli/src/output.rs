@@ -6,8 +6,8 @@
 use anstream::AutoStream;
 use anstyle::{AnsiColor, Style};
 use anyhow::Result;
+use relive_debuginfo::printable::{printable, printable_json};
 pub(crate) use relive_processes::shell::{command, word};
-use relive_timeline::printable;
 use serde::Serialize;
 use std::fmt::Write as _;
 use std::io::{self, BufWriter, ErrorKind, Write};
@@ -33,26 +33,13 @@ pub(crate) fn print(print: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Res
 
 /// Prints one JSON value.
 pub(crate) fn json(value: &impl Serialize) -> Result<()> {
-    let text = without_controls(&serde_json::to_string_pretty(value)?);
+    let text = printable_json(&serde_json::to_string_pretty(value)?);
     print(|out| writeln!(out, "{text}"))
 }
 
 /// Formats one JSON value as one line.
 pub(crate) fn json_line(value: &impl Serialize) -> String {
-    without_controls(&serde_json::to_string(value).expect("the keys are strings"))
-}
-
-/// Escapes the characters that JSON allows in a string, but on which a terminal acts.
-pub(crate) fn without_controls(json: &str) -> String {
-    let mut text = String::with_capacity(json.len());
-    for letter in json.chars() {
-        if ('\u{7f}'..='\u{9f}').contains(&letter) {
-            let _ = write!(text, "\\u{:04x}", u32::from(letter));
-        } else {
-            text.push(letter);
-        }
-    }
-    text
+    printable_json(&serde_json::to_string(value).expect("the keys are strings"))
 }
 
 /// The alignment of a column.

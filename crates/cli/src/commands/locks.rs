@@ -4,6 +4,7 @@ use crate::output;
 use crate::timeline::TimelineArgs;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
+use relive_debuginfo::printable::printable_json;
 use relive_timeline::locks::Report;
 
 /// The exit status if there is a deadlock or an inversion.
@@ -55,7 +56,7 @@ pub(super) fn run(options: &LocksArgs) -> Result<u8> {
         Format::Json => output::json(&report)?,
         Format::Sarif => {
             let root = relive_race_reports::sarif::source_root(report.source_files());
-            output::print(|out| writeln!(out, "{}", report.sarif(root.as_deref())))?;
+            output::print(|out| writeln!(out, "{}", printable_json(&report.sarif(root.as_deref()))))?;
         }
     }
     Ok(if report.has_findings() { FOUND } else { loaded.status() })

@@ -200,7 +200,7 @@ fn disk_bytes(folder: &Path) -> u64 {
 }
 
 fn print(out: &mut dyn Write, stats: &Stats, shown: usize) -> io::Result<()> {
-    writeln!(out, "trace       {}", stats.trace)?;
+    writeln!(out, "trace       {}", relive_timeline::printable(stats.trace.clone()))?;
     writeln!(out, "command     {}", stats.command)?;
     writeln!(out, "status      {}", stats.status)?;
     writeln!(out, "recorded    {}", stats.recorded)?;

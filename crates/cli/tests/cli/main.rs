@@ -34,6 +34,7 @@ mod no_effects;
 mod one_process;
 mod ordered_accesses;
 mod other_user;
+mod output_files;
 mod packed;
 mod parallel;
 mod patching;

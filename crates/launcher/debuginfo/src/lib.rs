@@ -8,6 +8,7 @@ pub mod code;
 pub mod frames;
 pub mod locate;
 pub mod names;
+pub mod printable;
 pub mod runtime_file;
 pub mod stacks;
 

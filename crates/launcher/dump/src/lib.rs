@@ -10,6 +10,7 @@ pub mod library;
 mod schedule;
 
 pub use kind::RecordKind;
+use relive_debuginfo::printable::printable_json;
 use relive_store::process_tree;
 use relive_trace::layout::stop;
 use relive_trace::record::{Record, name_of};
@@ -23,6 +24,11 @@ use std::path::Path;
 
 /// The names and values of a record's fields, in the order of the text format.
 type Fields = Vec<(&'static str, Value)>;
+
+/// `value` as JSON, with the program's unprintable characters escaped.
+fn json_text(value: &impl serde::Serialize) -> String {
+    printable_json(&json!(value).to_string())
+}
 
 /// One line of the dump.
 struct Line {
@@ -137,7 +143,7 @@ pub fn write_json(
         });
     let processes: Vec<_> = processes.collect();
     let threads: Vec<_> = filter.threads(recording).map(|thread| describe_thread(recording, thread)).collect();
-    write!(out, "{{\"trace\":{},\"processes\":{},", json!(trace), json!(processes))?;
+    write!(out, "{{\"trace\":{},\"processes\":{},", json_text(&trace), json_text(&processes))?;
     write!(out, "\"threads\":{},\"records\":[", json!(threads))?;
     let mut separator = "\n";
     for thread in filter.threads(recording) {
@@ -145,7 +151,7 @@ pub fn write_json(
         for Line { event, clock, kind, fields } in filter.lines(thread) {
             let record =
                 json::Record { thread: &name, event, clock, record: kind, fields: fields.into_iter().collect() };
-            write!(out, "{separator}{}", json!(record))?;
+            write!(out, "{separator}{}", json_text(&record))?;
             separator = ",\n";
         }
     }

@@ -1,12 +1,13 @@
 //! `relive dump` of a trace of the library level: each tape, and then its records.
 
 use crate::json::TapeRecord;
+use crate::json_text;
 use relive_library_session::{LibraryTrace, Tape};
 use relive_processes::shell;
 use relive_tape::header::Kind;
 use relive_tape::rpc::{Check, Note};
 use relive_tape::{access, rpc};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fmt::Write as _;
@@ -42,7 +43,7 @@ pub fn write(
 ) -> io::Result<()> {
     let tapes = trace.tapes().iter().filter(|tape| names.is_empty() || names.iter().any(|name| has_name(tape, name)));
     if is_json {
-        write!(out, "{{\"trace\":{},\"level\":\"library\",\"tapes\":[", json!(folder.to_string_lossy()))?;
+        write!(out, "{{\"trace\":{},\"level\":\"library\",\"tapes\":[", json_text(&folder.to_string_lossy()))?;
     }
     for (position, tape) in tapes.enumerate() {
         let records = (0..).zip(lines(tape)).filter(|(index, _)| range.contains(index));
@@ -89,11 +90,11 @@ fn write_json(
     records: impl Iterator<Item = (u64, Line)>,
 ) -> io::Result<()> {
     let kind = format!("{:?}", tape.header.kind).to_lowercase();
-    let (name, process) = (json!(tape.header.name()), trace.process_number(tape));
+    let (name, process) = (json_text(&tape.header.name()), trace.process_number(tape));
     write!(out, "{{\"kind\":\"{kind}\",\"name\":{name},\"process\":{process},\"records\":[")?;
     for (position, (index, (record, fields))) in records.enumerate() {
         let record = TapeRecord { index, record, fields: fields.into_iter().collect() };
-        write!(out, "{}{}", if position == 0 { "\n" } else { ",\n" }, json!(record))?;
+        write!(out, "{}{}", if position == 0 { "\n" } else { ",\n" }, json_text(&record))?;
     }
     write!(out, "]}}")
 }

@@ -1,5 +1,6 @@
 //! Writes words so that a shell reads them back unchanged. The text has no control characters.
 
+use relive_debuginfo::printable::is_unprintable;
 use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::os::unix::ffi::OsStrExt;
@@ -31,7 +32,7 @@ pub fn word(word: &OsStr) -> String {
 
 fn quoted(word: &OsStr) -> String {
     match word.to_str() {
-        Some(text) if !text.contains(char::is_control) => format!("'{}'", text.replace('\'', r"'\''")),
+        Some(text) if !text.contains(is_unprintable) => format!("'{}'", text.replace('\'', r"'\''")),
         _ => with_escapes(word.as_bytes()),
     }
 }
@@ -47,7 +48,7 @@ fn with_escapes(bytes: &[u8]) -> String {
                 '\t' => text += r"\t",
                 '\r' => text += r"\r",
                 '\\' | '\'' => text.extend(['\\', letter]),
-                _ if letter.is_control() => octal(&mut text, letter.encode_utf8(&mut [0; 4]).as_bytes()),
+                _ if is_unprintable(letter) => octal(&mut text, letter.encode_utf8(&mut [0; 4]).as_bytes()),
                 _ => text.push(letter),
             }
         }

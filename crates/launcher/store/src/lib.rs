@@ -27,6 +27,7 @@ pub mod unpack;
 
 pub use entries::Entry;
 
+use relive_debuginfo::printable::is_unprintable;
 use relive_processes::private_folder;
 use relive_trace::{job, library};
 use std::env;
@@ -103,7 +104,7 @@ pub enum StoreError {
 
 /// The start of the names of a program's traces. Users have to read and type it.
 fn folder_name(program: &OsStr) -> String {
-    Path::new(program).file_name().unwrap_or(program).to_string_lossy().replace(char::is_control, "_")
+    Path::new(program).file_name().unwrap_or(program).to_string_lossy().replace(is_unprintable, "_")
 }
 
 impl Store {

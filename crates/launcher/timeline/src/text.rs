@@ -2,19 +2,11 @@
 
 use std::fmt::Write;
 
+pub use relive_debuginfo::printable::printable;
+
 /// What every report says about its times.
 pub(crate) const TIMES: &str =
     "Durations were measured in a replay. Times show the recorded order with a processor for each thread.";
-
-/// Replaces control characters by escapes, so that a name stays on one line and cannot control a terminal.
-pub fn printable(text: String) -> String {
-    if !text.contains(char::is_control) {
-        return text;
-    }
-    let escaped =
-        |letter: char| if letter.is_control() { letter.escape_default().to_string() } else { letter.to_string() };
-    text.chars().map(escaped).collect()
-}
 
 /// A duration with three significant digits.
 #[expect(clippy::cast_precision_loss, reason = "three digits are shown")]

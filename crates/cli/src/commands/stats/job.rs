@@ -2,6 +2,7 @@
 
 use crate::output::{self, Align};
 use anyhow::Result;
+use relive_debuginfo::printable::is_unprintable;
 use relive_dump::describe::{first_failure, status};
 use relive_json::stats::job::{JobStats, RankStats};
 use relive_mpi::{Calls, JobTrace};
@@ -44,13 +45,13 @@ pub(super) fn run(folder: &Path, json: bool) -> Result<u8> {
     if json { output::json(&stats) } else { output::print(|out| print(out, &stats, &trace)) }.map(|()| 0)
 }
 
-/// Replaces control characters, so that text from a trace cannot control the terminal.
+/// Replaces control and format characters, so that text from a trace cannot control the terminal.
 fn plain(text: &str) -> String {
-    text.replace(char::is_control, " ")
+    text.replace(is_unprintable, " ")
 }
 
 fn print(out: &mut dyn Write, stats: &JobStats, trace: &JobTrace) -> io::Result<()> {
-    writeln!(out, "trace       {}", stats.trace)?;
+    writeln!(out, "trace       {}", plain(&stats.trace))?;
     writeln!(out, "command     {}", stats.command)?;
     writeln!(out, "kind        {} trace of {}", stats.kind, output::counted(trace.size().into(), "rank"))?;
     if let count @ 1.. = stats.ranks.iter().filter(|rank| rank.has_gaps).count() {

@@ -85,7 +85,7 @@ fn of_processor(trace: &LibraryTrace, tape: &Tape) -> ProcessorStats {
 fn print(out: &mut dyn Write, stats: &Stats, shown: usize) -> io::Result<()> {
     use Align::{Left, Right};
     let text = |text: &str| text.escape_debug().to_string();
-    writeln!(out, "{}, recorded at the library level", stats.trace)?;
+    writeln!(out, "{}, recorded at the library level", relive_timeline::printable(stats.trace.clone()))?;
     if !stats.threads.is_empty() {
         writeln!(out, "{} accesses to shared objects, {:.2} bytes each", stats.accesses, stats.bytes_per_access)?;
     }

@@ -1,6 +1,7 @@
 //! The list of threads with their names, for `qXfer:threads:read`.
 
 use super::target::{Debuggee, tid_of};
+use relive_debuginfo::printable::is_unprintable;
 use relive_trace::control::debugger::THREAD_NAME_BYTES;
 use std::fmt::Write as _;
 
@@ -15,7 +16,7 @@ impl Debuggee<'_> {
         self.memory.as_ref()?.read(self.view(thread)?.name, &mut bytes);
         let name = String::from_utf8_lossy(bytes.split(|&byte| byte == 0).next()?);
         // XML has no way to write these, and gdb would print them.
-        let is_forbidden = |letter: char| letter.is_control() || matches!(letter, '\u{fffe}' | '\u{ffff}');
+        let is_forbidden = |letter: char| is_unprintable(letter) || matches!(letter, '\u{fffe}' | '\u{ffff}');
         Some(name.replace(is_forbidden, "?")).filter(|name| !name.is_empty())
     }
 

@@ -1,6 +1,7 @@
 //! Writes lines of limited width, with or without colour.
 
 use super::Style;
+use relive_debuginfo::printable::is_unprintable;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs;
@@ -98,9 +99,9 @@ impl<'a> Page<'a> {
     }
 }
 
-/// Replaces control characters, so that file contents and names can't send escape sequences to the terminal.
+/// Replaces control and format characters, so that file contents and names cannot act on the terminal or reverse a line.
 fn clean(text: &str) -> String {
-    text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
+    text.chars().map(|letter| if is_unprintable(letter) { ' ' } else { letter }).collect()
 }
 
 /// Truncates the end of `text` to `width` characters, including an ellipsis.
