@@ -8,6 +8,8 @@ use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::Woken;
 use relive_store::event_log::{self, EventLogs};
 use relive_store::printed::{Extent, Printed};
+use relive_tape::header::{Ending, Kind};
+use relive_tape::part_id;
 use relive_trace::library::Part;
 use relive_trace::manifest::Outcome;
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -118,8 +120,11 @@ impl Replay<'_> {
     fn check_output(&self, verdict: Verdict, copies: &[Option<Printed>]) -> io::Result<Verdict> {
         for (part, printed) in self.parts.iter().zip(copies) {
             let Some(printed) = printed else { continue };
+            // A process that was killed may have got further in either run, and a shell may or may not report its end.
+            let mut processes = self.trace.of_kind(Kind::Process).filter(|it| it.header.part == part_id(&part.name));
+            let have_exited = processes.all(|it| matches!(it.header.ending, Ending::Exited(_)));
             let extent = match (&verdict, part.outcome) {
-                (Verdict::AsRecorded, Some(Outcome::Exited(_))) => Extent::All,
+                (Verdict::AsRecorded, Some(Outcome::Exited(_))) if have_exited => Extent::All,
                 (Verdict::AsRecorded | Verdict::RecordingEnds(_), _) => Extent::Start,
                 _ => break,
             };

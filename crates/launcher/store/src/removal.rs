@@ -9,7 +9,7 @@ mod recognise;
 pub(crate) use recognise::is_trace;
 
 use crate::ring::Ring;
-use crate::{HUNT_PREFIX, event_log, file_store};
+use crate::{HUNT_PREFIX, event_log, file_store, printed};
 use relive_trace::derived::{ATOMICS_REFUTED, DERIVED, FAILED_LOOKUP, INVALIDATED};
 use relive_trace::job::JOB;
 use relive_trace::manifest::MANIFEST;
@@ -26,8 +26,8 @@ const RECORDED: [&str; 9] = [
     "opened.list",
     file_store::copies::FILE,
     mpi::files::NAME,
-    "stdout.lines",
-    "stderr.lines",
+    printed::FILES[0],
+    printed::FILES[1],
     marks::GAPS,
     marks::WINDOWS,
     marks::WARNED,
@@ -183,6 +183,9 @@ fn is_own_file(folder: &Path, name: &str, contents: Contents) -> bool {
         }
         INDEX => is_packed(folder),
         _ if RECORDED.contains(&name) || is_data_file(name) || is_copy(name) || name.starts_with(".job.json.") => true,
+        _ if let Some(part) = printed::FILES.iter().find_map(|end| name.strip_suffix(end)?.strip_suffix('.')) => {
+            is_whole_trace && recognise::is_own_json(folder, &format!("{part}.part.json"))
+        }
         // The library level removes its own files after a failed recording.
         _ => {
             is_whole_trace

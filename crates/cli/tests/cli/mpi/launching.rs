@@ -58,10 +58,11 @@ fn ranks_on_two_hosts_write_to_local_folders_that_are_joined() {
         assert_eq!(site.run(replay).expect_code(0).text(), recorded, "{replay}");
     }
     site.run("rm -rf on-*; cp -r T on-alpha; cp -r T on-beta").expect_code(0);
-    let on_library = "relive replay --allow-rebuilt T".to_owned();
-    let (shared, apart) =
-        (format!("{launcher} relive replay T"), format!("{launcher} sh -c 'exec relive replay on-$(hostname)'"));
-    for (replay, runs_again) in [(on_library, true), (shared, false), (apart, true)] {
+    let on_library = "relive replay --run-again T".to_owned();
+    let shared = format!("{launcher} relive replay T");
+    let apart = |flag| format!("{launcher} sh -c 'exec relive replay {flag} on-$(hostname)'");
+    expect_message(&on_two_hosts(&apart("")).expect_code(125), &["share no folder", "add --run-again"]);
+    for (replay, runs_again) in [(on_library, true), (shared, false), (apart("--run-again"), true)] {
         let replayed = on_two_hosts(&replay).expect_code(0);
         assert_eq!(
             (replayed.text(), replayed.stderr.contains("real MPI library")),

@@ -4,6 +4,7 @@ use super::divergence::Report;
 use super::{Ending, ReplayError, Replayer};
 use relive_processes::launch::supervise::Outcome;
 use relive_store::printed::{Extent, Printed};
+use relive_trace::recording::End;
 use std::io;
 
 impl Replayer {
@@ -38,7 +39,10 @@ impl Replayer {
         let is_whole = self.recording.cut().is_none() && self.recording.manifest.cut_off.is_empty();
         let is_running = |index: &&u32| self.recording.thread(**index).is_some_and(|thread| !thread.finished);
         let has_ended_alone = || self.recording.processes().all(|it| it.threads.iter().filter(is_running).count() <= 1);
+        // A process that was killed may have got further in either run, and a shell may or may not report its end.
+        let has_kill = || self.recording.processes().any(|process| process.end == End::Live);
         let extent = match ending {
+            Ending::AsRecorded(_) if has_kill() => Extent::Start,
             Ending::AsRecorded(Outcome::Exited(_)) if is_whole && has_ended_alone() => Extent::All,
             Ending::AsRecorded(Outcome::Exited(_)) => Extent::StartOfBoth,
             Ending::AsRecorded(_) | Ending::RecordingEnds(_) => Extent::Start,
