@@ -90,10 +90,10 @@ static void notes(void)
     CALL(prctl, 0x41555856 /* PR_GET_AUXV */, vector, 20, 0, 0);
     bytes("behind", (char *)vector + 20, 380);
     // What would catch the calls of the runtime, and what else is refused.
-    CALL(prctl, PR_SET_SECCOMP, 1);
+    CALL(prctl, PR_SET_SECCOMP, 2, NULL);
     CALL(prctl, 59 /* PR_SET_SYSCALL_USER_DISPATCH */, 1, 0, 0, 0);
     CALL(prctl, PR_SET_MM, 1, 0, 0, 0);
-    CALL(seccomp, 0, 0, NULL);
+    CALL(seccomp, 1, 0, NULL);
     CALL(landlock_create_ruleset, NULL, 0, 1);
     CALL(landlock_add_rule, -1, 1, NULL, 0);
     CALL(landlock_restrict_self, -1, 0);

@@ -64,11 +64,8 @@ fn stdout_is_tracked_across_fd_passing_and_exec() {
 }
 
 #[test]
-fn an_unenforced_seccomp_filter_gets_a_warning() {
-    check(
-        "filtered",
-        "its seccomp filter is not in force while it is recorded; with --order-only it is, and with --level syscall",
-    );
+fn a_seccomp_filter_does_not_see_the_calls_of_the_recorder() {
+    check("filtered", "");
 }
 
 #[test]

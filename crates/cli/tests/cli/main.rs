@@ -48,6 +48,7 @@ mod replay;
 mod rust_crates;
 mod sanitizers;
 mod search;
+mod seccomp;
 mod serial;
 mod servers;
 mod setups;

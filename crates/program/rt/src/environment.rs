@@ -13,8 +13,7 @@
 //! events on one clock, with a lock held across the call, because an address may be free for one thread only after
 //! another thread has unmapped it.
 //!
-//! *Refused*: the call fails with an errno that makes programs fall back to other calls. Installing a seccomp filter
-//! reports success, but installs nothing.
+//! *Refused*: the call fails with an errno that makes programs fall back to other calls.
 //!
 //! *Unknown*: a request whose outputs the table does not describe is recorded if it fails, or if its number encodes the
 //! size of its argument. Otherwise the recording stops with a message.
@@ -27,4 +26,5 @@ pub mod observed;
 pub mod ordering;
 pub mod output;
 pub mod process;
+pub mod seccomp;
 pub mod signals;

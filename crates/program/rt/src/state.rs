@@ -8,6 +8,7 @@ pub mod arena;
 pub mod cell;
 pub mod checked_memory;
 pub mod control;
+pub(crate) mod filters;
 pub(crate) mod fork_child;
 pub(crate) mod invariant;
 pub(crate) mod launcher_fds;

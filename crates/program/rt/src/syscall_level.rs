@@ -93,6 +93,7 @@ pub unsafe fn start(
         hide_runtime();
         if control::process_mode() == Mode::Off {
             syscall::set_signal_mask(mask);
+            crate::environment::seccomp::leave_to_kernel(handover);
             let [arguments, environment] = [1, *image.stack + 2].map(|index| image.stack.add(index).addr());
             syscall::syscall6(EXECVE, handover.file.addr(), arguments, environment, 0, 0, 0);
             fail("it cannot be executed");

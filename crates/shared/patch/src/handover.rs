@@ -5,7 +5,8 @@
 
 use crate::nondet::PatchedSites;
 use core::ffi::c_char;
-use relive_sys::image::address_map::{Break, Opened, find};
+use relive_sys::image::address_map::{Break, FILTERS, Opened, find};
+use relive_sys::linux::seccomp::Filter;
 
 /// The type of the auxiliary vector entry that points to the [`Handover`].
 pub const AT_HANDOVER: usize = 0x5245_4C56;
@@ -36,6 +37,16 @@ pub struct Handover {
     pub signals: relive_sys::linux::signal::inherited::Inherited,
     /// A replayed process has started this image, so it must not run unless it can join the replay.
     pub needs_replay: bool,
+    /// The image has inherited seccomp filters, which are at [`FILTERS`].
+    pub has_filters: bool,
+}
+
+impl Handover {
+    /// The newest of the seccomp filters that the image has inherited.
+    pub fn filter(&self) -> Option<&'static Filter> {
+        // SAFETY: the starter sets the flag only when it has written the filters, which are never changed or unmapped.
+        self.has_filters.then(|| unsafe { &*(FILTERS as *const Filter) })
+    }
 }
 
 /// The [`Handover`] that the auxiliary vector points to.

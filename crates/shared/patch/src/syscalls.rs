@@ -291,8 +291,21 @@ pub struct Handlers {
     pub ordinary: Handler,
 }
 
-/// Patches the sites that `find` reports in the code at `start..end` to call `handlers`. Returns their number, or 0 if
-/// the code cannot be patched.
+impl Handlers {
+    fn with_targets(self) -> [(&'static AtomicPtr<()>, *mut ()); 2] {
+        [(&HANDLER.0, self.ordinary as *mut ()), (&CANCELLABLE_HANDLER.0, self.cancellable as *mut ())]
+    }
+}
+
+/// Makes all sites call `handlers` from now on, also those that are patched later.
+pub fn replace_handlers(handlers: Handlers) {
+    for (target, handler) in handlers.with_targets() {
+        target.store(handler, Ordering::Release);
+    }
+}
+
+/// Patches the sites that `find` reports in the code at `start..end` to call `handlers`, unless the process has others
+/// already. Returns their number, or 0 if the code cannot be patched.
 ///
 /// # Safety
 /// The range must be mapped code that no other thread is running.
@@ -304,8 +317,9 @@ pub unsafe fn redirect(start: usize, end: usize, handlers: Handlers, find: impl 
     if count == 0 {
         return 0;
     }
-    HANDLER.0.store(handlers.ordinary as *mut (), Ordering::Release);
-    CANCELLABLE_HANDLER.0.store(handlers.cancellable as *mut (), Ordering::Release);
+    for (target, handler) in handlers.with_targets() {
+        let _ = target.compare_exchange(core::ptr::null_mut(), handler, Ordering::Release, Ordering::Relaxed);
+    }
     let bytes = (count * STUB_BYTES).next_multiple_of(PAGE);
     let Some(stubs) = map_near(start, end, bytes) else { return 0 };
     let mut made = 0;

@@ -10,6 +10,7 @@ pub mod identity;
 pub mod int80;
 pub mod maps;
 pub mod procfs;
+pub mod seccomp;
 pub mod signal;
 pub mod spare_fds;
 pub mod spawn_signals;

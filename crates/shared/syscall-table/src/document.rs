@@ -85,9 +85,11 @@ fn treatments(f: &mut Formatter<'_>) -> fmt::Result {
         ("refuse", "never executed: fails in recording and in replay, so that programs fall back", |t| {
             matches!(t, Treatment::Refuse(_))
         }),
-        ("pretend", "never executed: the program sees success, and the user gets a warning", |t| {
-            matches!(t, Treatment::Pretend)
-        }),
+        (
+            "filter",
+            "never executed: relive keeps the seccomp filter, and applies it to the calls of the program",
+            |t| matches!(t, Treatment::Filter),
+        ),
         ("by request", "depends on an argument: see the lists below", |t| matches!(t, Treatment::ByRequest(_))),
     ];
     for (name, meaning, is) in rows {
@@ -110,7 +112,7 @@ fn call_row(f: &mut Formatter<'_>, number: usize, call: &Call) -> fmt::Result {
     match call.treatment {
         Treatment::Emulate(outputs) => treatment_cell(f, Resolved::Emulate(outputs))?,
         Treatment::Execute(effect) => treatment_cell(f, Resolved::Execute(effect))?,
-        Treatment::Pretend => treatment_cell(f, Resolved::Pretend)?,
+        Treatment::Filter => treatment_cell(f, Resolved::Filter)?,
         Treatment::Refuse(errno) => treatment_cell(f, Resolved::Refuse(errno))?,
         Treatment::ByRequest(request) => write!(f, "by request in argument {}", request.argument())?,
         Treatment::Unknown => f.write_str("unknown")?,
@@ -119,7 +121,7 @@ fn call_row(f: &mut Formatter<'_>, number: usize, call: &Call) -> fmt::Result {
     match call.treatment {
         Treatment::Emulate(outputs) => output_cell(f, outputs)?,
         Treatment::Execute(_) => output_cell(f, call.execute_outputs)?,
-        Treatment::Refuse(_) | Treatment::Pretend | Treatment::ByRequest(_) | Treatment::Unknown => {}
+        Treatment::Refuse(_) | Treatment::Filter | Treatment::ByRequest(_) | Treatment::Unknown => {}
     }
     f.write_str(" |\n")
 }
@@ -189,7 +191,7 @@ fn treatment_cell(f: &mut Formatter<'_>, resolved: Resolved) -> fmt::Result {
     match resolved {
         Resolved::Emulate(_) => f.write_str("emulate"),
         Resolved::Execute(effect) => write!(f, "execute: {}", effect.name()),
-        Resolved::Pretend => f.write_str("pretend"),
+        Resolved::Filter => f.write_str("filter"),
         Resolved::Refuse(errno) => write!(f, "refuse: {}", Errno(errno)),
     }
 }

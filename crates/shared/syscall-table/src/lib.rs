@@ -37,9 +37,9 @@ pub enum Treatment {
     Execute(Effect),
     /// Never executed: fails with this (positive) errno in recording and in replay, so that programs fall back.
     Refuse(u16),
-    /// Never executed, but reports success in recording and in replay. A real seccomp filter would also apply to the
-    /// runtime's calls.
-    Pretend,
+    /// Installs a seccomp filter. The runtime keeps and evaluates that, because the kernel would apply it to the
+    /// runtime's calls too.
+    Filter,
     /// The treatment depends on an argument; [`resolve`] looks it up.
     ByRequest(Request),
     /// The number is not in the table.
@@ -55,9 +55,9 @@ pub enum Resolved {
     Execute(Effect),
     /// Never executed: fails with this (positive) errno in recording and in replay.
     Refuse(u16),
-    /// Never executed, but reports success in recording and in replay. A real seccomp filter would also apply to the
-    /// runtime's calls.
-    Pretend,
+    /// Installs a seccomp filter. The runtime keeps and evaluates that, because the kernel would apply it to the
+    /// runtime's calls too.
+    Filter,
 }
 
 /// The process state that a call changes, which is why replay must execute it.

@@ -168,7 +168,7 @@ impl Call {
             Treatment::Unknown => Err(Unknown { call: "", request: number as u64 }),
             Treatment::Emulate(outputs) => Ok(Resolved::Emulate(outputs)),
             Treatment::Execute(effect) => Ok(Resolved::Execute(effect)),
-            Treatment::Pretend => Ok(Resolved::Pretend),
+            Treatment::Filter => Ok(Resolved::Filter),
             Treatment::Refuse(errno) => Ok(Resolved::Refuse(errno)),
             Treatment::ByRequest(request) => {
                 let number = arguments[usize::from(request.argument())] as u32;

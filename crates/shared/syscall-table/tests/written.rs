@@ -66,7 +66,7 @@ fn outputs(name: &str, arguments: &[usize; 6], memory: &Process) -> &'static [Ou
     match resolve(number(name), arguments, memory).expect("a known call") {
         Resolved::Emulate(outputs) => outputs,
         Resolved::Execute(_) => row(number(name)).execute_outputs,
-        Resolved::Pretend => panic!("{name} is stubbed"),
+        Resolved::Filter => panic!("{name} installs a filter"),
         Resolved::Refuse(errno) => panic!("{name} is refused with {errno}"),
     }
 }

@@ -23,10 +23,10 @@ use core::mem::offset_of;
 /// First eight bytes of a data file.
 pub const FILE_MAGIC: [u8; 8] = *b"RELIVE\x1a\x01";
 /// The version of all formats that this crate stores. Any change to one of them increments it.
-pub const FORMAT_VERSION: u32 = 20;
+pub const FORMAT_VERSION: u32 = 21;
 /// The versions that can be read: the released ones, and the current one. Version 16 added MPI logs, the library level
 /// and schedules. [`crate::Quirks`] describes the other changes.
-pub const READABLE: [u32; 6] = [14, 16, 17, 18, 19, FORMAT_VERSION];
+pub const READABLE: [u32; 7] = [14, 16, 17, 18, 19, 20, FORMAT_VERSION];
 /// Unit of mapping and of growth, in bytes. A chunk never crosses a multiple of it.
 pub const WINDOW_BYTES: u64 = 1 << 20;
 /// Bytes before the first chunk.

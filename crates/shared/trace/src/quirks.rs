@@ -115,4 +115,6 @@ quirks! {
     runs_syslog_beside_time_zone before 20,
     /// The error of a lookup that has failed may stay in the program's heap. That depends on the compiler of the runtime.
     may_keep_failed_lookup before 20,
+    /// Only the syscall level applies seccomp filters, and only until `execve`. It accepts some that the kernel rejects.
+    loses_seccomp_filters before 21,
 }

@@ -13,7 +13,7 @@ fn with_refused_calls() -> Site {
 #[test]
 fn a_failure_after_a_refused_call_names_that_call() {
     let site = with_refused_calls();
-    for (call, words) in [("trace", "refused a call of ptrace"), ("filter", "ignored a seccomp filter")] {
+    for (call, words) in [("trace", "refused a call of ptrace")] {
         site.run(&format!("./calls {call}")).expect_code(0);
         let kept = site.run(&format!("{KEEP} ./calls {call}")).expect_code(1);
         assert!(kept.stderr.lines().last().unwrap().contains(words), "{}", kept.stderr);

@@ -9,8 +9,8 @@ use crate::notify;
 use crate::real::{errno_result, real as declare};
 use crate::unsupported::{list_by_thread, refuse};
 use core::ffi::c_int;
-use relive_rt::environment::dispatch::call;
 use relive_rt::environment::ordering::io;
+use relive_rt::environment::seccomp::enforcement::filtered_call;
 use relive_rt::gate::kernel_clock;
 use relive_rt::state::control;
 use relive_sys::front;
@@ -64,15 +64,15 @@ unsafe fn perform(block: usize, how: c_int) -> isize {
     io::release(fd as usize, 0);
     // SAFETY: the descriptor and the buffer come from the program's request.
     let result = unsafe {
-        let placed = |with_offset, without| match call(with_offset, words) {
-            ESPIPE => call(without, words),
+        let placed = |with_offset, without| match filtered_call(with_offset, words) {
+            ESPIPE => filtered_call(without, words),
             result => result,
         };
         match how {
             READS => placed(PREAD64, READ),
             WRITES => placed(PWRITE64, WRITE),
-            SYNCS => call(FSYNC, words),
-            _ => call(FDATASYNC, words),
+            SYNCS => filtered_call(FSYNC, words),
+            _ => filtered_call(FDATASYNC, words),
         }
     };
     kernel_clock::may_have_waited();
@@ -127,7 +127,7 @@ pub(crate) unsafe fn sync(operation: c_int, block: *mut Aiocb) -> c_int {
     };
     // SAFETY: guaranteed by the caller.
     unsafe {
-        if call(FCNTL, [(*block).fd as usize, F_GETFL, 0, 0, 0, 0]) < 0 {
+        if filtered_call(FCNTL, [(*block).fd as usize, F_GETFL, 0, 0, 0, 0]) < 0 {
             return errno_result(EBADF);
         }
         transfer(block, how)
@@ -252,7 +252,7 @@ unsafe fn cancel(fd: c_int, block: *mut Aiocb) -> c_int {
     const NOT_CANCELED: c_int = 1;
     const ALL_DONE: c_int = 2;
     // SAFETY: the call takes no pointers.
-    if unsafe { call(FCNTL, [fd as usize, F_GETFL, 0, 0, 0, 0]) } < 0 {
+    if unsafe { filtered_call(FCNTL, [fd as usize, F_GETFL, 0, 0, 0, 0]) } < 0 {
         return errno_result(EBADF);
     }
     let is_meant = |job: &Job| job.queue == Some(fd) && (block.is_null() || job.block == block.addr());

@@ -14,6 +14,7 @@ use core::cell::UnsafeCell;
 use core::ffi::{c_int, c_void};
 use core::sync::atomic::{AtomicU32, Ordering};
 use relive_rt::environment::dispatch::call;
+use relive_rt::environment::seccomp::enforcement::filtered_call;
 use relive_rt::state::control;
 use relive_sys::linux::constants::SIGEV_THREAD;
 use relive_sys::linux::syscall;
@@ -314,7 +315,7 @@ pub(crate) fn send_notification(event: &SigEvent) {
                 let mut siginfo = [0u64; 16];
                 (siginfo[0], siginfo[1]) = (event.number as u64, SI_ASYNCIO);
                 (siginfo[2], siginfo[3]) = (own as u64, event.value as u64);
-                call(RT_SIGQUEUEINFO, [own, event.number as usize, siginfo.as_ptr().addr(), 0, 0, 0]);
+                filtered_call(RT_SIGQUEUEINFO, [own, event.number as usize, siginfo.as_ptr().addr(), 0, 0, 0]);
             }
         }
         _ => {}

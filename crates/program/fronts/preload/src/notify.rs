@@ -12,8 +12,8 @@ use crate::threads;
 use core::cell::UnsafeCell;
 use core::ffi::{c_int, c_void};
 use core::sync::atomic::{AtomicU32, Ordering};
-use relive_rt::environment::dispatch::call;
 use relive_rt::environment::ordering::sysv_ipc;
+use relive_rt::environment::seccomp::enforcement::filtered_call;
 use relive_rt::state::control;
 use relive_rt::state::object_clock::Internal;
 use relive_rt::{Mode, mode};
@@ -113,7 +113,7 @@ pub(crate) unsafe fn timer_create(clock: usize, event: *const SigEvent, timer: *
                 let how = TIMER_SIGNAL as u64 | (SIGEV_THREAD_ID as u64) << 32;
                 let given = [cookie, how, u64::from(waiter), 0, 0, 0, 0, 0];
                 let words = [clock, given.as_ptr().addr(), (&raw mut id).addr(), 0, 0, 0];
-                let result = call(TIMER_CREATE, words);
+                let result = filtered_call(TIMER_CREATE, words);
                 if result == 0 {
                     *kind = Kind::Timer(id as usize);
                     *timer = id as usize;
@@ -138,7 +138,7 @@ pub(crate) unsafe fn mq_notify(queue: usize, event: *const SigEvent, pc: usize) 
                 let buffer = [cookie, 0, 0, 0];
                 let how = u64::from(socket) | (SIGEV_THREAD as u64) << 32;
                 let given = [buffer.as_ptr().addr() as u64, how, 0, 0, 0, 0, 0, 0];
-                call(MQ_NOTIFY, [queue, given.as_ptr().addr(), 0, 0, 0, 0])
+                filtered_call(MQ_NOTIFY, [queue, given.as_ptr().addr(), 0, 0, 0, 0])
             })
         }
     });
@@ -277,7 +277,7 @@ extern "C" fn wait_for_timers(_: usize) -> usize {
         let mut buffer = [0u64; 16];
         let words = [(&raw const wanted).addr(), buffer.as_mut_ptr().addr(), 0, 8, 0, 0];
         // SAFETY: the arguments point to a signal set and to a buffer for a `siginfo_t`.
-        let result = unsafe { call(RT_SIGTIMEDWAIT, words) };
+        let result = unsafe { filtered_call(RT_SIGTIMEDWAIT, words) };
         if result > 0 && buffer[CODE] as u32 == SI_TIMER {
             notify(buffer[VALUE], true, false);
         } else if result < 0 && result != EINTR {
@@ -292,12 +292,13 @@ extern "C" fn wait_for_queues(_: usize) -> usize {
     /// The cookie's last byte if a message arrived. Any other value means that the request was removed.
     const NOTIFY_WOKENUP: u64 = 1;
     // SAFETY: the call takes no pointers.
-    let socket = unsafe { call(SOCKET, [AF_NETLINK, SOCK_RAW_CLOEXEC, 0, 0, 0, 0]) };
+    let socket = unsafe { filtered_call(SOCKET, [AF_NETLINK, SOCK_RAW_CLOEXEC, 0, 0, 0, 0]) };
     QUEUES.publish_id(socket.max(0) as u32);
     loop {
         let mut buffer = [0u64; COOKIE_BYTES / 8];
         // SAFETY: the buffer has `COOKIE_BYTES` bytes.
-        let result = unsafe { call(RECVFROM, [socket as usize, buffer.as_mut_ptr().addr(), COOKIE_BYTES, 0, 0, 0]) };
+        let result =
+            unsafe { filtered_call(RECVFROM, [socket as usize, buffer.as_mut_ptr().addr(), COOKIE_BYTES, 0, 0, 0]) };
         if result == COOKIE_BYTES as isize {
             sysv_ipc::acquire_posix_queues();
             notify(buffer[0], buffer[COOKIE_BYTES / 8 - 1] >> 56 == NOTIFY_WOKENUP, true);

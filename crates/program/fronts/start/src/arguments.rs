@@ -4,7 +4,9 @@
 //! (`AT_EXECFN`), and its arguments from `argv[0]` on. `OPTIONS` is 32 hexadecimal digits, which are the program's
 //! `AT_RANDOM` bytes, followed by its stack limit in decimal. The limit is passed because the real `RLIMIT_STACK` may
 //! be lower in a replay. For the first process, an `s` and two masks of 16 hexadecimal digits follow: the signals that
-//! the program finds ignored and blocked. For the later images of a replay, an `r` follows.
+//! the program finds ignored and blocked. If the program inherits seccomp filters, an `f` and their number follow the
+//! limit, and one word of hexadecimal digits for each of them precedes `FILE`. For the later images of a replay, an `r`
+//! comes last.
 //!
 //! A trailing `g` in `OPTIONS` means that a debugger started the starter. Then a list of variable names, ended by `--`,
 //! precedes `FILE`, and the values of those variables are the entries of the program's environment. The debugger also
@@ -38,6 +40,8 @@ pub(crate) struct Passed {
     pub(crate) needs_replay: bool,
     /// A debugger is waiting for a trap that signals that the program is loaded.
     pub(crate) debugger: bool,
+    /// The seccomp filters that the program inherits, the newest first.
+    pub(crate) filters: &'static [Text],
     /// The file to run.
     pub(crate) file: &'static CStr,
     /// The name by which the file is run (`AT_EXECFN`).
@@ -110,10 +114,10 @@ impl Passed {
             let [_, options, rest @ ..] = words else { usage() };
             let starter = address_map::find(auxiliary, AT_EXECFN).map_or(c"", |name| CStr::from_ptr(name as Text));
             let options = CStr::from_ptr(*options);
-            let Options { random, stack, signals, needs_replay, debugger } =
+            let Options { random, stack, signals, filter_count, needs_replay, debugger } =
                 read_options(options.to_bytes()).unwrap_or_else(|| usage());
             let (environment, rest) = if debugger { from_debugger(rest, environment) } else { (environment, &*rest) };
-            let [file, name, arguments @ ..] = rest else { usage() };
+            let Some((filters, [file, name, arguments @ ..])) = rest.split_at_checked(filter_count) else { usage() };
             let (file, name) = (CStr::from_ptr(*file), CStr::from_ptr(*name));
             let auxiliary = auxiliary.cast_mut();
             Self {
@@ -124,6 +128,7 @@ impl Passed {
                 signals,
                 needs_replay,
                 debugger,
+                filters,
                 file,
                 name,
                 arguments,
@@ -143,6 +148,7 @@ struct Options {
     random: [u8; 16],
     stack: usize,
     signals: Option<Signals>,
+    filter_count: usize,
     needs_replay: bool,
     debugger: bool,
 }
@@ -167,10 +173,9 @@ fn read_options(text: &[u8]) -> Option<Options> {
         Some(at) => (&rest[..at], Some(read_signals(&rest[at + 1..])?)),
         None => (rest, None),
     };
-    let decimal =
-        |value: usize, &digit: &u8| value.checked_mul(10)?.checked_add((digit as char).to_digit(10)? as usize);
-    let stack = rest.iter().try_fold(0, decimal).filter(|_| !rest.is_empty())?;
-    Some(Options { random, stack, signals, needs_replay, debugger })
+    let mut numbers = core::str::from_utf8(rest).ok()?.splitn(2, 'f').map(|digits| digits.parse().ok());
+    let (stack, filter_count) = (numbers.next()??, numbers.next().unwrap_or(Some(0))?);
+    Some(Options { random, stack, signals, filter_count, needs_replay, debugger })
 }
 
 /// Parses the debugger's form of the command line. Returns the program's environment and the remaining arguments.

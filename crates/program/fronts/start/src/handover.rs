@@ -70,6 +70,8 @@ pub(crate) unsafe fn build(passed: &Passed) -> (&'static mut Handover, RecordedA
         patched_sites: None,
         signals: Inherited::take(),
         needs_replay: passed.needs_replay,
+        // SAFETY: this function is called once.
+        has_filters: unsafe { crate::seccomp::take_over(passed) },
     };
     // SAFETY: the mapping begins with room for a `Handover`.
     unsafe {

@@ -19,6 +19,7 @@ mod runtime;
 mod saved_files;
 mod scratch;
 mod script;
+mod seccomp;
 mod stack;
 mod syscalls;
 

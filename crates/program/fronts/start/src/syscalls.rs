@@ -1,10 +1,10 @@
 //! Intercepts the dynamic loader's system calls with syscall user dispatch.
 //!
 //! The starter chooses the addresses that the kernel would otherwise choose, and redirects paths to the recording's
-//! files. All other calls pass through. The preloaded library ends this interception before it starts its own. If that
+//! files. All other calls pass through, unless a seccomp filter of the program denies them. The preloaded library ends this interception before it starts its own. If that
 //! library is not loaded, the first call that can't be made from a signal handler ends it.
 
-use crate::{files, handover, nondet};
+use crate::{files, handover, nondet, seccomp};
 use core::ffi::CStr;
 use relive_patch::handover::Handover;
 use relive_sys::image::address_map::{AREA, HANDOVER};
@@ -12,6 +12,7 @@ use relive_sys::linux::constants::neg_errno::{EEXIST, ENOSYS};
 use relive_sys::linux::constants::{
     MAP_ANONYMOUS, MAP_FIXED, MAP_FIXED_NOREPLACE, MAP_SHARED, PAGE, PROT_EXEC, RLIMIT_STACK,
 };
+use relive_sys::linux::seccomp::Call;
 use relive_sys::linux::signal::{Context, Info};
 use relive_sys::linux::syscall::number::{
     ACCESS, BRK, CLONE, CLONE3, CLOSE, EXECVE, EXECVEAT, FACCESSAT, FACCESSAT2, FORK, FSTAT, GETRANDOM, GETRLIMIT,
@@ -38,9 +39,17 @@ unsafe extern "C" fn on_syscall(_signal: i32, info: *mut Info, context: *mut Con
         if (*info).code != SYS_USER_DISPATCH {
             return;
         }
+        if let Some(filter) = handover.filter()
+            && let Some(result) = seccomp::denial(filter, &Call::dispatched(&*info, context))
+        {
+            return context.set_result(result);
+        }
         let number = context.number();
         if (*info).is_int80() || matches!(number, CLONE | CLONE3 | FORK | VFORK | EXECVE | EXECVEAT | RT_SIGRETURN) {
             syscall_dispatch::disarm();
+            if let Some(filter) = handover.filter() {
+                seccomp::leave_to_kernel(filter);
+            }
             context.set_pc(context.pc() - INSTRUCTION_BYTES);
             return;
         }

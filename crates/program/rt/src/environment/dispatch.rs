@@ -18,6 +18,7 @@ use crate::environment::memory::{self, heap};
 use crate::environment::ordering::{futex, io, sysv_ipc};
 use crate::environment::output;
 use crate::environment::process::{self, exec, setxid, single_replay};
+use crate::environment::seccomp::{self, enforcement};
 use crate::environment::signals::{self, masks};
 use crate::gate::kernel_clock;
 use crate::gate::observer::{Interest, observers};
@@ -62,16 +63,16 @@ pub fn program_pid() -> u32 {
 /// # Safety
 /// Call only at start-up, in the first thread. `auxiliary` must be the process's auxiliary vector or null.
 pub unsafe fn begin(auxiliary: *const [usize; 2]) {
+    // SAFETY: guaranteed by the caller; the stage-0 loader no longer uses its handover.
+    let handover = unsafe { handover::handover(auxiliary).map(|handover| &*handover) };
     if control::process_mode() == Mode::Off || !control::has_flag(flag::ENVIRONMENT) {
-        return;
+        return handover.map_or((), seccomp::leave_to_kernel);
     }
     let inherited = Inherited::take();
     if !syscall_dispatch::install(on_sigsys) || !syscall_dispatch::arm() {
         return report_missing_dispatch();
     }
     syscall_dispatch::after_clone(process::created, process::started);
-    // SAFETY: guaranteed by the caller; the stage-0 loader no longer uses its handover.
-    let handover = unsafe { handover::handover(auxiliary).map(|handover| &*handover) };
     start_inputs(auxiliary, handover);
     if let Some(thread) = thread::current_if_known() {
         thread.runtime_stack.set(allocate_runtime_stack());
@@ -100,6 +101,7 @@ pub(crate) fn start_inputs(auxiliary: *const [usize; 2], handover: Option<&'stat
         memory::start(handover);
         proc_exe::start(handover);
         packed::record_opened(&handover.opened);
+        seccomp::inherit(handover);
     }
 }
 
@@ -248,9 +250,21 @@ unsafe extern "C" fn handle_sigsys(info: usize, context: usize, _: usize, _: usi
     if info.code != SYS_USER_DISPATCH {
         return signals::foreign(info, context);
     }
+    if let Some(handler) = apply_filters(info, context) {
+        return handler;
+    }
     // SAFETY: `si_code` shows that the context is that of a trapped system call.
     unsafe { handle_dispatched(info, context) };
     0
+}
+
+/// [`enforcement::at_trap`], unless relive itself has made the call outside the runtime's code.
+fn apply_filters(info: &mut Info, context: &mut Context) -> Option<usize> {
+    if is_in_vdso(context.pc()) || breakpoint::is_stub(context.pc()) {
+        None
+    } else {
+        enforcement::at_trap(info, context)
+    }
 }
 
 /// Handles a system call that Syscall User Dispatch trapped.
@@ -340,6 +354,7 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
             matches!(resolved, Ok(Resolved::Emulate(_) | Resolved::Execute(Effect::Wait | Effect::Signals)));
         let wait = masks::Wait::begin(row, number, &arguments);
         let mut run = || match resolved {
+            _ if let Some(result) = seccomp::request(number, &arguments) => result,
             Ok(Resolved::Emulate(outputs)) => sysv_ipc::in_order(row, number, &arguments, || {
                 emulate::emulate(thread, row, number, &arguments, outputs)
             }),
@@ -348,7 +363,7 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
                 program_call::program_syscall(number, &arguments)
             }
             Ok(Resolved::Refuse(errno)) => denied::refuse(number, &arguments, errno),
-            Ok(Resolved::Pretend) => denied::pretend_filter(number, &arguments),
+            Ok(Resolved::Filter) => denied::pretend_filter(number, &arguments),
             Ok(Resolved::Execute(effect)) => execute(thread, row, number, &arguments, effect),
             Err(named) => unsupported::handle(thread, number, &arguments, &named),
         };

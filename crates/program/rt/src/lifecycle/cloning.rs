@@ -5,7 +5,7 @@
 use super::Child;
 use crate::gate::operation::Action;
 use crate::state::control::{self, Mode};
-use crate::state::thread;
+use crate::state::{filters, thread};
 
 /// Sets the clock with which `child` starts.
 ///
@@ -21,10 +21,12 @@ pub(super) unsafe fn starts_at(child: Child, time: u64) {
     }
 }
 
-/// Called just before the `clone` of a new thread. Orders the child after the events that its creation has taken so
+/// Called just before the `clone` of a new thread. Gives the child its seccomp filter, and orders it after the events that its creation has taken so
 /// far, such as mapping a stack. Otherwise those events and the child's first one would wait for each other in a
 /// replay.
 pub fn about_to_clone() {
+    // SAFETY: the pointer is null, or the state of the new thread, which does not run yet.
+    filters::bequeath(thread::current_if_known().and_then(|thread| unsafe { thread.newborn.get().as_ref() }));
     if let Some(thread) = thread::current_if_known()
         && !thread.newborn.get().is_null()
     {

@@ -9,6 +9,7 @@
 //! and old traces hold their addresses.
 
 use super::slow_path;
+use super::thread::Thread;
 use relive_sys::abi::tls;
 
 const ONE_LEVEL: usize = 1 << 8;
@@ -19,6 +20,13 @@ const THREAD_SHIFT: u32 = 16;
 #[inline(always)]
 pub fn is_on() -> bool {
     tls::get::<{ tls::THREAD }>() == 0 && tls::get::<{ tls::SLOW_PATH }>() & DEPTH != 0
+}
+
+/// The state of the calling thread, if it is an opaque thread of the program.
+pub(super) fn hidden_thread() -> Option<&'static Thread> {
+    let address = if is_on() { tls::get::<{ tls::SLOW_PATH }>() >> THREAD_SHIFT } else { 0 };
+    // SAFETY: the word is null or was taken from the slot of this thread's state.
+    unsafe { (address as *const Thread).as_ref() }
 }
 
 /// Makes the calling thread opaque until the matching [`leave`].

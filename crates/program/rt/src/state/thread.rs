@@ -27,6 +27,7 @@ use super::control;
 use super::signal_masks::Masks;
 use crate::state::arena;
 use crate::state::cell::{Replaceable, Shared};
+use crate::state::filters::Newest;
 use crate::state::lock_deps::LockDeps;
 use crate::state::object_clock::SyncDirection;
 use crate::state::vfork_child::VforkChild;
@@ -141,6 +142,10 @@ pub struct Thread {
     /// The thread is inside an operation that is recorded as a whole; see
     /// [`crate::environment::dispatch::passthrough`].
     pub passthrough: Cell<bool>,
+    /// The thread's own seccomp filter; see [`crate::state::filters`].
+    pub(crate) filter: Newest,
+    /// relive is calling libc for its own purposes, so no filter applies.
+    pub(crate) is_unfiltered: Cell<bool>,
     /// The `sigaltstack` on which a handler is running; see [`crate::environment::signals::altstack`].
     pub altstack: Cell<Option<[u64; 3]>>,
     /// The thread is in glibc's setxid signal handler; see [`crate::environment::process::setxid`].
@@ -332,6 +337,8 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*const Thr
         ordered_operation: AtomicState::default(),
         recorded_tid: Shared::new(0),
         passthrough: Cell::new(false),
+        filter: Newest::default(),
+        is_unfiltered: Cell::new(false),
         altstack: Cell::new(None),
         in_setxid_handler: Cell::new(false),
         is_writing: Cell::new(false),

@@ -25,7 +25,6 @@ use relive_trace::interference::Kind;
 pub(super) const SYSCALL_BYTES: u64 = 2;
 /// The addresses of a program lie below this one.
 const ADDRESS_END: usize = 1 << 47;
-const SECCOMP_MODE_FILTER: isize = 2;
 const ROBUST_HEAD_BYTES: usize = 24;
 
 /// Leaves the registers as the `syscall` instruction does.
@@ -46,7 +45,7 @@ pub(super) fn handle(task: &Task, context: &mut Context) {
     task.state.waiting_mask.set(None);
     let is_of_vdso = vdso::answers(context.ip, number, &arguments);
     task.state.vdso_return_slot.set(if is_of_vdso { Some(context.general[RSP] as usize) } else { None });
-    if !seccomp::allows(task, context, number, &arguments) {
+    if !is_of_vdso && !seccomp::allows(task, context, number, &arguments) {
         return;
     }
     let thread = thread::current();
@@ -98,9 +97,7 @@ fn emulate(task: &Task, context: &mut Context, number: usize, arguments: &[usize
             exiting::end_sharer(task, context, SIGKILL)
         }
         (FUTEX, _) => futex::call(task, arguments),
-        (seccomp::CALL, _) => seccomp::install(task, first as u32, second as u32, third),
-        (PRCTL, seccomp::PR_SET) => seccomp::install(task, (second as u32).wrapping_sub(1), 0, third),
-        (PRCTL, seccomp::PR_GET) if state.filter.get().is_some() => Ok(SECCOMP_MODE_FILTER),
+        _ if let Some(result) = crate::environment::seccomp::request(number, arguments) => Ok(result),
         (PRCTL, PR_GET_TID_ADDRESS) => store(second, &state.exit_word.get()),
         (GETTID, _) => Ok(tid),
         (GETPID, _) if state.is_process.get() => Ok(tid),

@@ -1,7 +1,7 @@
 //! Makes the system calls that the lower layers leave to the kernel, and tells the scheduler and the translator.
 
 use super::task::{BUFFER_BYTES, Task};
-use super::{actions, is_replay, seccomp, vdso};
+use super::{actions, is_replay, vdso};
 use crate::scheduler::{self, direct};
 use crate::state::program_memory::Program;
 use crate::state::{checked_memory, vfork_child};
@@ -18,8 +18,6 @@ pub(super) unsafe fn make(number: usize, arguments: &[usize; 6]) -> isize {
     let is_exec = matches!(number, EXECVE | EXECVEAT);
     if is_exec && is_replay() {
         actions::bequeath(task);
-    } else if is_exec {
-        seccomp::warn_at_exec(task);
     }
     let mut staged = None;
     // SAFETY: guaranteed by the caller. Signals are blocked for a fork, and a staged output is as large as the program's.

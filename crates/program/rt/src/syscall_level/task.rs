@@ -7,7 +7,6 @@ use super::actions::{Actions, AlternateStack};
 use super::cloning::Request;
 use super::crashes::Handler;
 use super::futex::inheritance::Waiting;
-use super::seccomp::Filter;
 use super::snapshot::restore::SavedThread;
 use crate::lifecycle::Child;
 use crate::scheduler::direct::{self, Sharer};
@@ -67,7 +66,6 @@ pub(super) struct State {
     pub(super) stack: Cell<AlternateStack>,
     /// `None` for the actions of the process.
     pub(super) actions: Cell<Option<&'static Actions>>,
-    pub(super) filter: Cell<Option<&'static Filter>>,
     /// It shares the memory, and is scheduled like a thread, but is a process of its own.
     pub(super) is_process: Cell<bool>,
     /// The replay has reached the end of the thread's recording.
@@ -82,7 +80,6 @@ impl State {
         self.mask.set(other.mask.get());
         self.stack.set(other.stack.get());
         self.actions.set(other.actions.get());
-        self.filter.set(other.filter.get());
         self.is_process.set(other.is_process.get());
     }
 }

@@ -6,6 +6,7 @@
 //! A recording answers most of those calls from the kernel's vDSO after all, and writes the same records.
 
 use super::Image;
+use crate::environment::dispatch::vdso::is_passed_on;
 use crate::state::checked_memory;
 use core::ops::Range;
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -16,7 +17,7 @@ use relive_sys::image::address_map::{EMULATED_VDSO, VDSO};
 use relive_sys::linux::constants::{
     AT_NULL, AT_SYSINFO_EHDR, MAP_ANONYMOUS, MAP_FIXED_NOREPLACE, MAP_PRIVATE, PROT_EXEC, PROT_READ, READ_WRITE,
 };
-use relive_sys::linux::syscall::number::{CLOCK_GETRES, CLOCK_GETTIME, MMAP, MPROTECT};
+use relive_sys::linux::syscall::number::{CLOCK_GETTIME, MMAP, MPROTECT};
 use relive_sys::linux::syscall::syscall6;
 
 const BYTES: usize = 4096;
@@ -132,9 +133,7 @@ pub(super) fn read_clock(number: usize, arguments: &[usize; 6], return_slot: usi
     Some(result as isize)
 }
 
-/// Whether the kernel's vDSO would answer the call at `ip` by itself. It passes on the clocks of CPU time and of alarms.
+/// Whether the kernel's vDSO would answer the call at `ip` by itself.
 pub(super) fn answers(ip: u64, number: usize, arguments: &[usize; 6]) -> bool {
-    let is_passed_on =
-        matches!(number, CLOCK_GETTIME | CLOCK_GETRES) && !matches!(arguments[0] as i32, 0 | 1 | 4..=7 | 11);
-    PAGE.contains(&(ip as usize)) && !is_passed_on
+    PAGE.contains(&(ip as usize)) && !is_passed_on(number, arguments)
 }

@@ -15,6 +15,8 @@ pub const PATCHED_SITES: usize = 0x1FFD_8000_0000;
 pub const CONTROL: usize = 0x1FFD_C000_0000;
 /// The `Handover` and its strings.
 pub const HANDOVER: usize = 0x1FFE_0000_0000;
+/// The seccomp filters that an image has inherited, the newest first.
+pub const FILTERS: usize = 0x1FFE_4000_0000;
 /// The list of opened files that the stage-0 loader leaves, see [`Opened`].
 pub const OPENED: usize = 0x1FFE_8000_0000;
 /// The capacity of the list at [`OPENED`].
@@ -36,6 +38,8 @@ pub const WIDE: Range<usize> = 0x6000_0000_0000..0x7800_0000_0000;
 pub const LOW: Range<usize> = 0x4000_0000..0x8000_0000;
 /// Stubs, within jump range of the program's mappings.
 pub const STUB_AREA: Range<usize> = 0x7FE0_0000_0000..0x7FE0_4000_0000;
+/// The page from which the runtime repeats a call that a seccomp filter denies.
+pub const DENIED_CALLS: usize = STUB_AREA.end - PAGE;
 /// The vDSO. Its data pages precede it.
 pub const VDSO: usize = 0x7FE1_0000_0000;
 /// The vDSO that a program gets at the syscall level.
@@ -54,7 +58,7 @@ const _: () = assert!(
 );
 const _: () = assert!(BREAK.end < WIDE.start && WIDE.end < AREA.start);
 // The stubs fill their area from its start, and take far less than what lies before the code cache.
-const _: () = assert!(STUB_AREA.start < CODE_CACHE.start && CODE_CACHE.end < STUB_AREA.end);
+const _: () = assert!(STUB_AREA.start < CODE_CACHE.start && CODE_CACHE.end < DENIED_CALLS);
 const _: () = assert!(OWN.end < VDSO && VDSO < STACK_END - STACK_MAX);
 
 /// The auxiliary vector entries that are recorded, because they depend on the processor, kernel or user and are not

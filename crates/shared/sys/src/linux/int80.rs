@@ -31,3 +31,10 @@ pub unsafe fn call(number: u32, arguments: [u32; 6]) -> i32 {
     }
     result as i32
 }
+
+impl super::signal::Context {
+    /// The arguments of an `int 0x80` call: rbx, rcx, rdx, rsi, rdi and rbp.
+    pub fn int80_arguments(&mut self) -> [u32; 6] {
+        [3, 1, 2, 6, 7, 5].map(|register| *self.operand(register) as u32)
+    }
+}

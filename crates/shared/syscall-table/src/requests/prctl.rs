@@ -28,7 +28,7 @@ pub(super) const OPTIONS: &[Row] = &[
     writes("PR_GET_ENDIAN", 19, &[out(1, Fixed(4))]),
     plain("PR_SET_ENDIAN", 20),
     plain("PR_GET_SECCOMP", 21),
-    Row { number: 22, name: "PR_SET_SECCOMP", resolved: Resolved::Pretend },
+    Row { number: 22, name: "PR_SET_SECCOMP", resolved: Resolved::Filter },
     plain("PR_CAPBSET_READ", 23),
     plain("PR_CAPBSET_DROP", 24),
     writes("PR_GET_TSC", 25, &[out(1, Fixed(4))]),

@@ -8,7 +8,7 @@ use crate::DescriptorUse::{CreatesOther, LooksUp, ObservesAll, Reads, Stats};
 use crate::Effect::{Exec, Memory, Schedule};
 use crate::Order::{Acquires, ChangesNames, Exchanges, Observes, ReleasesDescriptor};
 use crate::Request::Prlimit;
-use crate::Treatment::{ByRequest, Emulate, Execute, Pretend};
+use crate::Treatment::{ByRequest, Emulate, Execute, Filter};
 use crate::When::{Error, SuccessOr};
 
 #[rustfmt::skip]
@@ -42,7 +42,7 @@ pub(super) const CALLS: [Call; 35] = [
     // Newer kernels zero the rest of the buffer.
     call("sched_getattr", Emulate(&[out(1, Whole { length: 2 })])),
     call("renameat2", PLAIN).orders(ChangesNames).descriptors(LooksUp),
-    call("seccomp", Pretend),
+    call("seccomp", Filter),
     call("getrandom", Emulate(&[out(0, Returned)])),
     call("memfd_create", PLAIN).descriptors(CreatesOther),
     /* 320 */

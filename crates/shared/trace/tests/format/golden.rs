@@ -86,6 +86,11 @@ fn a_recording_of_version_20_reads_as_ever() {
 }
 
 #[test]
+fn a_recording_of_version_21_reads_as_ever() {
+    check_environment("v21", 21);
+}
+
+#[test]
 fn a_recording_of_version_17_at_the_syscall_level_reads_as_ever() {
     check_environment("syscall17", 17);
 }

@@ -9,6 +9,7 @@ use core::ffi::{c_char, c_int};
 use core::mem::MaybeUninit;
 use core::sync::atomic::{AtomicBool, Ordering};
 use relive_rt::environment::memory::malloc;
+use relive_rt::environment::seccomp::enforcement::unfiltered;
 use relive_rt::state::control;
 
 type Entry = [usize; 4];
@@ -32,13 +33,19 @@ mod real {
 /// `LC_GLOBAL_LOCALE`.
 const LC_GLOBAL_LOCALE: usize = usize::MAX;
 
+/// Runs `work`, which the program has not asked for, apart from its heap and its seccomp filters.
+#[inline]
+fn out_of_sight(work: impl FnOnce()) {
+    unfiltered(|| malloc::on_own_heap(work));
+}
+
 /// Converts a character and looks up a libc message in the calling thread's locale, which loads that locale's tables.
 fn own_locale() {
     const LC_MESSAGES: c_int = 5;
     let errno = crate::real::errno();
     let (mut wide, mut state) = (0, 0);
     // SAFETY: the pointers refer to local variables and string constants.
-    malloc::on_own_heap(|| unsafe {
+    out_of_sight(|| unsafe {
         real::convert(&raw mut wide, c"a".as_ptr(), 1, &raw mut state);
         real::message(c"libc".as_ptr(), c"Success".as_ptr(), LC_MESSAGES);
     });
@@ -77,7 +84,7 @@ pub(crate) fn preinit_before_threads() {
     }
     let mut numbers = [0; SORTED];
     // SAFETY: the pointers refer to local variables.
-    malloc::on_own_heap(|| unsafe { real::sort(numbers.as_mut_ptr(), SORTED, size_of::<u64>(), equal) });
+    out_of_sight(|| unsafe { real::sort(numbers.as_mut_ptr(), SORTED, size_of::<u64>(), equal) });
     own_locale();
     global_locale();
 }
@@ -105,9 +112,9 @@ pub(super) fn names() {
     let mut buffer = MaybeUninit::<[c_char; 1024]>::uninit();
     let errno = crate::real::errno();
     // SAFETY: the pointers refer to local variables.
-    unsafe {
+    unfiltered(|| unsafe {
         real::protocol(0, &raw mut entry, buffer.as_mut_ptr().cast(), size_of_val(&buffer), &raw mut found);
-    }
+    });
     crate::real::set_errno(errno);
 }
 

@@ -7,6 +7,8 @@ use super::{call, forked};
 use crate::real::set_errno;
 use core::ffi::c_int;
 use relive_rt::environment::process::vfork;
+use relive_rt::environment::seccomp::enforcement;
+use relive_sys::linux::syscall::number::VFORK;
 use relive_sys::{front, vfork_front};
 
 vfork_front!(vfork, before, after, as_fork);
@@ -14,6 +16,9 @@ vfork_front!(__vfork, before, after, as_fork);
 front!(private as_fork(), "rdi", fork_instead);
 
 unsafe extern "C" fn fork_instead(return_address: usize) -> c_int {
+    if let Some(result) = enforcement::denied_result(VFORK, &[0; 6]) {
+        return as_libc(result as c_int);
+    }
     // SAFETY: a program that keeps the contract of `vfork` keeps that of `fork`.
     forked(return_address, || unsafe { call::fork() })
 }
@@ -27,7 +32,10 @@ extern "C" fn after(result: isize) -> c_int {
         vfork::child_started();
         return 0;
     }
-    let seen = vfork::parent_resumed(result).unwrap_or(result) as c_int;
+    as_libc(vfork::parent_resumed(result).unwrap_or(result) as c_int)
+}
+
+fn as_libc(seen: c_int) -> c_int {
     if seen < 0 {
         set_errno(-seen);
     }

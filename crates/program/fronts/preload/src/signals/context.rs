@@ -5,12 +5,15 @@
 //! one, as it would natively, and gets copies there: the unchanged `siginfo_t`, and a context that shows the thread at
 //! the program's call of the intercepted function. Changes that the handler makes to the signal mask take effect.
 //! Everything else is restored from the kernel's context, so a recording warns if the handler changes a register.
+//!
+//! The handler of a seccomp trap also sees the number and the arguments of the system call, and may set its result.
 
 use core::sync::atomic::{AtomicBool, Ordering};
 use relive_rt::state::{control, log};
 use relive_rt::{Mode, mode};
 use relive_sys::abi::caller_frame::CallerRegisters;
 use relive_sys::interpose::trampoline::{Frame, SYNTHESISED_CONTEXT_BYTES};
+use relive_sys::linux::seccomp::is_trap;
 use relive_sys::linux::signal::{Context, Info};
 
 /// Number of words of libc's `ucontext_t` after the part that the kernel writes.
@@ -44,15 +47,31 @@ pub(super) unsafe fn synthesise(frame: *mut Frame, left: usize) {
         let [_, info, context, ..] = (*frame).args;
         let copies = copies_above(frame);
         let real = context as *mut Context;
-        copies.write(HandlerContext {
-            info: (info as *const Info).read(),
-            context: (*real).of_caller(left, &CallerRegisters::at(left)),
-            tail: [0; TAIL_WORDS],
-            real,
-        });
+        let mut info = (info as *const Info).read();
+        let context = shown(&info, &*real, left);
+        if is_trap(&info) {
+            info.set_address(context.pc());
+        }
+        copies.write(HandlerContext { info, context, tail: [0; TAIL_WORDS], real });
         let (info, context) = ((&raw const (*copies).info).addr(), (&raw const (*copies).context).addr());
         (*frame).args = [(*frame).args[0], info, context, 0, 0, 0];
     }
+}
+
+/// The context that the handler gets in place of `real`.
+///
+/// # Safety
+/// The thread must have left the program's stack at `left`.
+unsafe fn shown(info: &Info, real: &Context, left: usize) -> Context {
+    // SAFETY: the thread pushed a `CallerRegisters` when it left the program's stack.
+    let mut shown = real.of_caller(left, &unsafe { CallerRegisters::at(left) });
+    if is_trap(info) {
+        shown.set_result(real.number() as isize);
+        for (index, argument) in real.arguments().into_iter().enumerate() {
+            shown.set_argument(index, argument as u64);
+        }
+    }
+    shown
 }
 
 /// Prints one line for the process if the handler of `signal` has changed the registers that it was `shown`.
@@ -84,8 +103,10 @@ pub(super) unsafe fn restore(frame: *mut Frame) -> *mut Context {
         }
         let real = (*copies).real;
         let left = (*frame).scratch[super::PROGRAM_STACK_POINTER];
-        let shown = (*real).of_caller(left, &CallerRegisters::at(left));
-        report_lost_changes((*copies).info.number, &shown, &(*copies).context);
+        if is_trap(&(*copies).info) {
+            (*real).set_result((*copies).context.number() as isize);
+        }
+        report_lost_changes((*copies).info.number, &shown(&(*copies).info, &*real, left), &(*copies).context);
         (*real).mask = (*copies).context.mask;
         copies.cast::<u8>().write_bytes(0, SYNTHESISED_CONTEXT_BYTES);
         real

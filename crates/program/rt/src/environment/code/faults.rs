@@ -75,6 +75,11 @@ pub(crate) fn has_handler(signal: u32) -> bool {
         && (!crate::state::control::has_environment() || handler_of(signal).is_none_or(|handler| handler > SIG_IGN))
 }
 
+/// Whether a fault with this shared signal would run a handler in the calling thread.
+pub(crate) fn can_handle(signal: u32) -> bool {
+    handler_of(signal).is_some_and(|handler| handler > SIG_IGN) && masks::blocked() & bit(signal) == 0
+}
+
 /// Whether the program ignores a signal for which the kernel has our handler.
 fn is_ignored(signal: u32) -> bool {
     is_shared(signal) && handler_of(signal) == Some(SIG_IGN)

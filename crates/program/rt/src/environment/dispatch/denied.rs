@@ -1,24 +1,20 @@
-//! System calls that never reach the kernel: denied calls, and stubbed seccomp filters.
+//! System calls that never reach the kernel: those that relive refuses.
 //!
 //! Their results follow from their arguments, so they have no records. The recorded program behaves differently from a
 //! native run here, so the user is warned.
 
+use crate::environment::seccomp;
 use crate::state::control::{self, Mode};
+use crate::state::log;
 use crate::state::program_memory::Program;
 use crate::state::thread::Thread;
-use crate::state::{checked_memory, log};
 use crate::stream::writer;
-use core::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_sys::linux::constants::neg_errno::{EFAULT, EINVAL};
 use relive_sys::linux::constants::{CLONE_VM, PR_SET_TSC};
-use relive_sys::linux::syscall::number::{CLONE3, COPY_FILE_RANGE, PRCTL};
+use relive_sys::linux::syscall::number::{CLONE3, COPY_FILE_RANGE, PRCTL, SECCOMP};
 use relive_syscall_table::{Denied, Errno, Memory};
 use relive_trace::interference::Kind;
-
-/// Whether the recording must print a once-per-process warning now. Sets `said`.
-fn should_warn(said: &AtomicBool) -> bool {
-    control::mode() == Mode::Record && !said.swap(true, Ordering::Relaxed)
-}
 
 /// Whether this recorded process has not reported the call with this name yet.
 fn is_first_refusal(name: &'static str) -> bool {
@@ -80,6 +76,12 @@ pub(crate) fn report_reserved_descriptor(number: usize) {
     report_once(number, "onto a descriptor that holds the trace", "EBADF");
 }
 
+/// Reports that `seccomp` was refused a descriptor for notifications. Only the kernel can serve that.
+#[cold]
+pub(crate) fn report_listener() {
+    report_once(SECCOMP, "with SECCOMP_FILTER_FLAG_NEW_LISTENER", "EINVAL");
+}
+
 fn report_once(number: usize, case: &str, errno: &str) {
     if let Some(name) = relive_syscall_table::find(number).map(|call| call.name).filter(|name| is_first_refusal(name)) {
         let id = control::pid();
@@ -90,19 +92,8 @@ fn report_once(number: usize, case: &str, errno: &str) {
     }
 }
 
-/// The result of `SECCOMP_GET_ACTION_AVAIL` for the action at `address`.
-pub(crate) fn has_seccomp_action(address: usize) -> isize {
-    const EOPNOTSUPP: isize = -95;
-    /// The upper halves of `KILL_PROCESS`, `KILL_THREAD`, `TRAP`, `ERRNO`, `USER_NOTIF`, `TRACE`, `LOG` and `ALLOW`.
-    const ACTIONS: [u32; 8] = [0x8000, 0, 3, 5, 0x7FC0, 0x7FF0, 0x7FFC, 0x7FFF];
-    let mut action = [0; 4];
-    if !checked_memory::read(address, &mut action) {
-        return EFAULT;
-    }
-    if ACTIONS.iter().any(|known| known << 16 == u32::from_le_bytes(action)) { 0 } else { EOPNOTSUPP }
-}
-
 /// The result of `seccomp` or `PR_SET_SECCOMP`, as from a kernel whose filters allow everything and have no listener.
+/// Only traces with [`relive_trace::Quirks::loses_seccomp_filters`] need it.
 #[cold]
 pub(crate) fn pretend_filter(number: usize, arguments: &[usize; 6]) -> isize {
     const STRICT: u32 = 0;
@@ -110,7 +101,6 @@ pub(crate) fn pretend_filter(number: usize, arguments: &[usize; 6]) -> isize {
     const HAS_ACTION: u32 = 2;
     /// `TSYNC`, `LOG`, `SPEC_ALLOW`, `TSYNC_ESRCH`.
     const FLAGS: u32 = 0b1_0111;
-    static SAID: AtomicBool = AtomicBool::new(false);
     let (operation, flags) = match (number, arguments[1] as u32) {
         (PRCTL, mode @ (1 | 2)) => (mode - 1, 0),
         (PRCTL, _) => return EINVAL,
@@ -120,18 +110,8 @@ pub(crate) fn pretend_filter(number: usize, arguments: &[usize; 6]) -> isize {
         (FILTER, _) if flags & !FLAGS != 0 => EINVAL,
         // libseccomp probes for supported flags with a null filter.
         (FILTER, _) if arguments[2] == 0 => EFAULT,
-        (HAS_ACTION, 0) if !control::quirks().simplifies_kernel_rules => has_seccomp_action(arguments[2]),
-        (HAS_ACTION, 0) => 0,
-        (STRICT, 0) | (FILTER, _) => {
-            if should_warn(&SAID) {
-                let id = control::pid();
-                log::interferes(Kind::RefusedCall, format_args!("it has ignored a seccomp filter"));
-                log::line(format_args!(
-                    "process {id}: its seccomp filter is not in force while it is recorded; with --order-only it is, and with --level syscall"
-                ));
-            }
-            0
-        }
+        (HAS_ACTION, 0) => seccomp::has_action(arguments[2]),
+        (STRICT, 0) | (FILTER, _) => 0,
         _ => EINVAL,
     }
 }

@@ -8,6 +8,7 @@ use super::program_pid;
 use crate::environment::memory::{self, heap};
 use crate::environment::output::prints;
 use crate::environment::process::{self, exec, single_replay};
+use crate::environment::seccomp;
 use crate::environment::signals::pending;
 use crate::state::control::{self, Mode, has_environment};
 use crate::state::program_memory::Program;
@@ -49,7 +50,10 @@ pub(crate) unsafe fn handle(number: usize, arguments: &[usize; 6]) -> isize {
                 return prints::write(number, arguments, false).unwrap_or_else(|| fake_result(number, arguments));
             }
         }
-        program_call::program_syscall(number, arguments)
+        if matches!(number, EXECVE | EXECVEAT) {
+            return exec::execute_unrecorded(number, arguments);
+        }
+        seccomp::request(number, arguments).unwrap_or_else(|| program_call::program_syscall(number, arguments))
     }
 }
 

@@ -174,9 +174,7 @@ pub(crate) unsafe fn refuse_int80(context: &mut Context) {
         ));
         end_here(thread);
     }
-    // rbx, rcx, rdx, rsi, rdi, rbp.
-    let arguments = [3, 1, 2, 6, 7, 5].map(|register| *context.operand(register) as u32);
     // SAFETY: the program's own call.
-    let result = unsafe { int80::call(number as u32, arguments) };
+    let result = unsafe { int80::call(number as u32, context.int80_arguments()) };
     context.set_result(result as isize);
 }

@@ -5,6 +5,7 @@
 
 use super::fast_path;
 use crate::environment::ordering::timed_waits;
+use crate::environment::seccomp::enforcement::filtered_call;
 use crate::scheduler;
 use crate::state::slow_path;
 use crate::state::thread::Thread;
@@ -105,6 +106,22 @@ fn spins(thread: &Thread, [seconds, nanoseconds]: [isize; 2]) -> bool {
     thread.vdso_clock_reads.get().1 >= READS_PER_MS_MAX
 }
 
+/// Whether the kernel's vDSO would make the system call. It passes on the clocks of CPU time and of alarms.
+pub(crate) fn is_passed_on(number: usize, arguments: &[usize; 6]) -> bool {
+    matches!(number, CLOCK_GETTIME | CLOCK_GETRES) && !matches!(arguments[0] as i32, 0 | 1 | 4..=7 | 11)
+}
+
+/// Answers a call of the vDSO by a system call. A seccomp filter sees only those that it would see natively.
+///
+/// # Safety
+/// The arguments must be valid for the system call.
+unsafe fn ask_kernel(number: usize, arguments: [usize; 6]) -> isize {
+    // SAFETY: guaranteed by the caller.
+    unsafe {
+        if is_passed_on(number, &arguments) { filtered_call(number, arguments) } else { super::call(number, arguments) }
+    }
+}
+
 macro_rules! answers {
     ($($function:ident = $number:ident;)*) => {
         $(
@@ -112,7 +129,7 @@ macro_rules! answers {
                 pub(crate) unsafe extern "C" fn ask(a: usize, b: usize, c: usize) -> isize {
                     // SAFETY: the program's own arguments.
                     unsafe {
-super::read_clock(super::$number, a, b).unwrap_or_else(|| crate::environment::dispatch::call(super::$number, [a, b, c, 0, 0, 0]))
+super::read_clock(super::$number, a, b).unwrap_or_else(|| super::ask_kernel(super::$number, [a, b, c, 0, 0, 0]))
 }
                 }
             }

@@ -8,6 +8,7 @@
 //! working directory. After a failed attempt it stores the error.
 
 mod file;
+mod filtered;
 mod reach;
 mod scratch;
 mod stripped;
@@ -25,6 +26,7 @@ use crate::state::{checked_memory, log, vfork_child};
 use crate::stream::{chunk, writer};
 use core::ffi::CStr;
 use core::sync::atomic::{AtomicPtr, Ordering};
+pub(crate) use filtered::execute_unrecorded;
 use reach::Stage0;
 pub use reach::{Obstacle, check_preload};
 use relive_patch::syscalls::program_call::program_syscall;
@@ -73,7 +75,12 @@ unsafe fn start(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isize
     unsafe {
         let environment = arguments[if number == EXECVE { 2 } else { 3 }];
         let hook = RAW_EXEC_HOOK.load(Ordering::Relaxed);
+        let filter = filtered::inherited();
         if proc_exe::handover().is_none() {
+            // The next image would be recorded, but only the starter can give it a filter.
+            if filter.is_some() {
+                return filtered::refuse();
+            }
             return with_kernel_state(|| program_syscall(number, arguments));
         }
         let control = control_in(environment);
@@ -82,7 +89,9 @@ unsafe fn start(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isize
         }
         let list = arguments[if number == EXECVE { 1 } else { 2 }];
         let count = each_pointer(list, |_, _| true);
-        let Some((scratch, words)) = scratch::borrow(count.unwrap_or(0)) else { return ENOMEM };
+        let room = count.unwrap_or(0) + filtered::room(filter).iter().sum::<usize>();
+        let Some((scratch, words)) = scratch::borrow(room) else { return ENOMEM };
+        scratch.filter = filter;
         scratch.is_static = 0;
         let mut sanitizer = None;
         let find = || file::find(number, arguments, scratch, &mut sanitizer);
@@ -113,9 +122,14 @@ unsafe fn record(
     unsafe {
         let mut stack = stack_limit().min(isize::MAX as usize);
         let mut starter = None;
-        if let Some(handover) = proc_exe::handover().filter(|_| scratch.file[0] != 0 || scratch.is_static != 0) {
+        let is_found = scratch.file[0] != 0 || scratch.is_static != 0;
+        let loses_filter = !is_found && scratch.filter.is_some() && filtered::starts_image(number, arguments);
+        if let Some(handover) = proc_exe::handover()
+            && (is_found || loses_filter)
+        {
             let found = match (scratch.is_static, scratch.is_go) {
                 _ if chunk::is_lost() => Err(Obstacle::ParentLost),
+                _ if loses_filter => Err(Obstacle::Filter),
                 _ if let Some(obstacle) = unfit => Err(obstacle),
                 (0, 0) => reach::find_stage0(CStr::from_ptr(handover.starter), control),
                 (0, _) => Err(Obstacle::Go),
@@ -237,34 +251,41 @@ unsafe fn attempt(
                 let Some(own) = stripped::without_session(arguments[environment]) else { return ENOMEM };
                 given[environment] = own;
             }
-            return program_syscall(number, &given);
+            return execute_unrecorded(number, &given);
         };
         scratch.write_options(
             CStr::from_ptr(handover.options),
             stack,
             control::process_mode() == control::Mode::Replay,
         );
-        let strings = [scratch.options.as_ptr(), scratch.file.as_ptr(), scratch.name.as_ptr()].map(<*const u8>::addr);
-        let front = [handover.starter.addr(), strings[0], strings[1], strings[2]];
-        words[..STAGE0_ARGUMENTS].copy_from_slice(&front);
+        let [filter_count, text_words] = filtered::room(scratch.filter);
+        let (texts, words) = words.split_at_mut(text_words);
+        let front = STAGE0_ARGUMENTS + filter_count;
+        words[..2].copy_from_slice(&[handover.starter.addr(), scratch.options.as_ptr().addr()]);
+        filtered::write_arguments(scratch.filter, &mut words[2..front - 2], texts);
+        words[front - 2..front].copy_from_slice(&[scratch.file.as_ptr().addr(), scratch.name.as_ptr().addr()]);
         let mut count = 0;
         each_pointer(arguments[list], |index, pointer| {
-            let fits = index + STAGE0_ARGUMENTS + 1 < words.len();
+            let fits = index + front + 1 < words.len();
             if fits {
-                words[index + STAGE0_ARGUMENTS] = pointer;
+                words[index + front] = pointer;
                 count = index + 1;
             }
             fits
         });
         if count == 0 {
             // Supply an empty `argv[0]`, as newer kernels do.
-            words[STAGE0_ARGUMENTS] = c"".as_ptr().addr();
+            words[front] = c"".as_ptr().addr();
             count = 1;
         }
-        words[STAGE0_ARGUMENTS + count] = 0;
+        words[front + count] = 0;
         let result = starter.execute(words.as_ptr().addr(), arguments[environment]);
         // The stage-0 loader has been removed, or may not be executed.
-        if matches!(result, ENOENT | EPERM | EACCES) { program_syscall(number, arguments) } else { result }
+        match result {
+            ENOENT | EPERM | EACCES if scratch.filter.is_some() => filtered::refuse(),
+            ENOENT | EPERM | EACCES => program_syscall(number, arguments),
+            _ => result,
+        }
     }
 }
 

@@ -6,6 +6,7 @@
 //! The handlers' calls are not recorded, and replay does no broadcast.
 
 use crate::environment::dispatch::{call, passthrough};
+use crate::environment::seccomp::enforcement;
 use crate::scheduler;
 use crate::state::control::{self, Mode, has_environment};
 use crate::state::thread::{self, Thread};
@@ -36,6 +37,9 @@ pub(crate) const fn is_changed_by(number: usize) -> bool {
 pub fn change(number: usize, arguments: [usize; 6], function: impl FnOnce() -> isize) -> isize {
     let is_active = |thread: &&Thread| has_environment() && control::mode() != Mode::Off && !thread.passthrough.get();
     let Some(thread) = thread::current_if_known().filter(is_active) else { return function() };
+    if let Some(result) = enforcement::denied_result(number, &arguments) {
+        return result;
+    }
     if control::mode() == Mode::Replay {
         // SAFETY: these calls write no memory.
         return unsafe { call(number, arguments) };

@@ -5,11 +5,12 @@
 //! child as that thread: the child's system calls and events go into the thread's stream, between a record of the
 //! child's id and the record of the `clone`. The program that the child executes is a spawned process of the recording.
 //!
-//! The child has its own descriptors and signal actions, and never returns from its last interceptor. The runtime
+//! The child has its own descriptors, signal actions and seccomp filters, and never returns from its last interceptor. The runtime
 //! therefore keeps some state separate ([`crate::state::vfork_child`]), and restores the rest when the parent resumes.
 
 use crate::environment::output::fd_table;
 use crate::environment::process;
+use crate::environment::seccomp::enforcement;
 use crate::environment::signals::masks;
 use crate::gate::operation::Action;
 use crate::gate::replay::syscalls as replayed;
@@ -26,7 +27,8 @@ use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::constants::SIGKILL;
 use relive_sys::linux::identity::Identity;
-use relive_sys::linux::syscall::number::{CLONE, GETPID};
+use relive_sys::linux::seccomp::Filter;
+use relive_sys::linux::syscall::number::{CLONE, GETPID, VFORK};
 use relive_sys::linux::{syscall, syscall_dispatch};
 
 /// What a thread keeps while its child runs in its place.
@@ -53,6 +55,7 @@ struct Parent {
     frames: usize,
     has_deferred_signal: bool,
     recorded_tid: u32,
+    filter: Option<&'static Filter>,
 }
 
 /// Hands the parent a mapping to free, in case the child's `execve` succeeds.
@@ -62,11 +65,15 @@ pub fn free_after_exec(mapping: [usize; 2]) {
     }
 }
 
-/// Prepares the calling thread for a `vfork`. Returns false if it must use `fork` instead.
+/// Prepares the calling thread for a `vfork`. Returns false if it must use `fork` instead, or a seccomp filter
+/// denies the call.
 pub fn before_vfork() -> bool {
     let left_at = tls::get::<{ tls::OUTER }>();
     runtime_stack::with(|| {
         let Some(thread) = eligible_thread() else { return false };
+        if enforcement::denies(VFORK, &[0; 6]) {
+            return false;
+        }
         let mask = syscall::block_signals();
         begin(thread, left_at, Some(mask), 0);
         true
@@ -94,6 +101,7 @@ fn begin(thread: &Thread, stack_left_at: usize, mask: Option<u64>, pidfd_address
         frames: tls::get::<{ tls::FRAMES }>(),
         has_deferred_signal: tls::get::<{ tls::SLOW_PATH }>() & slow_path::SIGNAL != 0,
         recorded_tid: thread.recorded_tid.get(),
+        filter: thread.filter.get(),
     };
     let suspended = SUSPENDED.of(thread);
     suspended.parent.set(parent);
@@ -163,6 +171,7 @@ fn finish(thread: &Thread, result: isize) -> Option<isize> {
     thread.signals.replace(suspended.signals.take()?);
     thread.masks.copy_from(&suspended.masks);
     thread.recorded_tid.set(parent.recorded_tid);
+    thread.filter.set(parent.filter);
     thread.passthrough.set(false);
     if parent.has_deferred_signal {
         slow_path::raise(slow_path::SIGNAL);

@@ -28,6 +28,7 @@ use relive_sys::linux::constants::{SA_ONSTACK, SIG_DFL, SIGBUS, SIGSEGV};
 use relive_sys::linux::signal::{self, Context, Info, restore_default_action};
 use relive_sys::linux::syscall;
 use relive_trace::control::flag;
+use relive_trace::layout::NONE;
 use relive_trace::layout::fatal::{FatalSignal, is_crash_signal};
 
 const SIGNALS: usize = 65;
@@ -119,6 +120,27 @@ unsafe extern "C" fn on_signal(_signal: i32, info: *mut Info, context: *mut Cont
         // it.
         context.mask = !(1 << (signal - 1));
     }
+}
+
+/// Ends the process with a signal that it can neither block nor ignore, as a seccomp filter does. Returns only if gdb
+/// calls a function instead.
+pub(crate) fn force(mut info: Info, context: &mut Context) {
+    let signal = info.number as u32;
+    let mask = syscall::block_signals();
+    if vfork_child::is_own_process() {
+        if crate::scheduler::before_fatal_signal(&info, context) {
+            syscall::set_signal_mask(mask);
+            return;
+        }
+        // A replay lets the other threads finish only if the process has sent the signal itself.
+        info.pid = control::pid() as i32;
+        prepare_death(FatalSignal { signal, thread: NONE, instruction: 0 }, &info, context);
+    }
+    restore_default_action(signal);
+    syscall::tgkill(syscall::getpid(), syscall::gettid(), signal);
+    signal::unblock(signal::bit(signal));
+    // The first process of a PID namespace cannot send itself such a signal.
+    syscall::exit_group(128 + signal)
 }
 
 /// Does the work that must precede the process's death. Returns false if the thread has to record a write first.

@@ -2,6 +2,7 @@
 
 use super::registry::REGISTRY;
 use super::{FORGOTTEN, Thread};
+use crate::state::filters::Newest;
 use crate::state::signal_masks::Masks;
 use crate::upcalls::ThreadName;
 use core::sync::atomic::Ordering;
@@ -49,6 +50,11 @@ impl<'a> Peer<'a> {
     /// Its name under the gdb server.
     pub(crate) fn name(self) -> &'a ThreadName {
         &self.0.serial.name
+    }
+
+    /// The thread's own seccomp filter.
+    pub(crate) fn filter(self) -> &'a Newest {
+        &self.0.filter
     }
 
     /// See [`Thread::masks`].

@@ -145,6 +145,7 @@ pub const SCHED_SETAFFINITY: usize = general::__NR_sched_setaffinity as usize;
 pub const SCHED_SETATTR: usize = general::__NR_sched_setattr as usize;
 pub const SCHED_GETATTR: usize = general::__NR_sched_getattr as usize;
 pub const RENAMEAT2: usize = general::__NR_renameat2 as usize;
+pub const SECCOMP: usize = general::__NR_seccomp as usize;
 pub const GETRANDOM: usize = general::__NR_getrandom as usize;
 pub const MEMFD_CREATE: usize = general::__NR_memfd_create as usize;
 pub const EXECVEAT: usize = general::__NR_execveat as usize;

@@ -46,6 +46,8 @@ pub enum Obstacle {
     Sanitizer(Sanitizer),
     /// It is part of a test, and a recording would skip its sanitizer's leak check.
     LeakCheck,
+    /// It inherits a seccomp filter, and the starter cannot load it. The kernel would apply the filter to the runtime.
+    Filter,
     /// It is part of a test, and might fail for this limit only when recorded.
     Limit(TightLimit),
 }
@@ -65,6 +67,7 @@ impl core::fmt::Display for Obstacle {
             Self::Sanitizer(sanitizer) => {
                 write!(f, "it is built with {}, which has no room for what records it", sanitizer.name())
             }
+            Self::Filter => f.write_str("it inherits a seccomp filter, and only the kernel can load it"),
             Self::LeakCheck => f.write_str(LEAK_CHECK_OBSTACLE),
             Self::Limit(limit) => limit.fmt(f),
             Self::OutOfReach(user) => write!(f, "user {user} can't open the recorder's files"),

@@ -4,15 +4,17 @@
 //! it.
 
 use crate::state::checked_memory;
+use crate::state::path::join;
 use core::ffi::CStr;
 use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use relive_sys::image::elf::HEAD_BYTES;
 use relive_sys::linux::constants::{PAGE, PATH_MAX};
-use relive_sys::linux::syscall;
+use relive_sys::linux::seccomp::Filter;
+use relive_sys::linux::{decimal, syscall};
 
 /// The number of arguments for the stage-0 loader that precede the program's.
 pub(super) const STAGE0_ARGUMENTS: usize = 4;
-/// The size of the options string: the digits of the random bytes and of the stack limit.
+/// The size of the options string: the digits of the random bytes, of the stack limit and of the number of filters.
 const OPTIONS_BYTES: usize = 64;
 /// The number of concurrent attempts whose memory is reused.
 const MAPPINGS_MAX: usize = 16;
@@ -38,25 +40,22 @@ pub(super) struct Scratch {
     pub(super) is_go: u32,
     /// Nonzero if the program needs no dynamic loader and is not itself one.
     pub(super) is_static: u32,
+    /// The seccomp filter that the program inherits.
+    pub(super) filter: Option<&'static Filter>,
 }
 
 impl Scratch {
-    /// Writes the options for the stage-0 loader: `random`, the stack limit in decimal, and in a replay an `r`.
+    /// Writes the options for the stage-0 loader: `random`, the stack limit in decimal, an `f` and the number of seccomp
+    /// filters if there are any, and in a replay an `r`.
     pub(super) fn write_options(&mut self, random: &CStr, stack: usize, is_replay: bool) {
-        let (random, mut at, mut left) = (random.to_bytes(), OPTIONS_BYTES - 1, stack);
-        let mut digits = [0; OPTIONS_BYTES];
-        while left > 0 || at == OPTIONS_BYTES - 1 {
-            at -= 1;
-            digits[at] = b'0' + (left % 10) as u8;
-            left /= 10;
-        }
-        let number = &digits[at..];
-        self.options[..random.len()].copy_from_slice(random);
-        self.options[random.len()..][..number.len()].copy_from_slice(number);
-        if is_replay {
-            // `number` ends with a NUL.
-            self.options[random.len() + number.len() - 1..][..2].copy_from_slice(b"r\0");
-        }
+        let (mut of_stack, mut of_count) = ([0; _], [0; _]);
+        let [letter, count] = match self.filter {
+            Some(filter) => [b"f", decimal::digits(filter.chain().count() as u64, &mut of_count)],
+            None => [&[][..]; 2],
+        };
+        let last = if is_replay { &b"r"[..] } else { b"" };
+        let parts = [random.to_bytes(), decimal::digits(stack as u64, &mut of_stack), letter, count, last];
+        join(&mut self.options, parts).expect("the options fit into their buffer");
     }
 }
 
@@ -95,7 +94,7 @@ pub(crate) fn reset_after_fork() {
 pub(super) unsafe fn borrow(count: usize) -> Option<(&'static mut Scratch, &'static mut [usize])> {
     let words = count + STAGE0_ARGUMENTS + 2;
     let address = memory_of((size_of::<Scratch>() + words * size_of::<usize>()).next_multiple_of(PAGE))?;
-    // SAFETY: the mapping is large enough and has no other user; any contents are valid bytes and words.
+    // SAFETY: the mapping is large enough and has no other user; it holds zeros, or what an earlier attempt wrote.
     unsafe {
         let list = (address + size_of::<Scratch>()) as *mut usize;
         Some((&mut *(address as *mut Scratch), core::slice::from_raw_parts_mut(list, words)))
@@ -198,7 +197,7 @@ mod tests {
 
     #[test]
     fn the_starter_learns_that_an_image_belongs_to_a_replay() {
-        // SAFETY: it has only bytes and integers, and the runtime too gets it as zeroed memory.
+        // SAFETY: zeros are valid for each field, and the runtime too gets it as zeroed memory.
         let mut scratch: super::Scratch = unsafe { core::mem::zeroed() };
         for (stack, is_replay, expected) in [(81920, true, c"ab81920r"), (0, true, c"ab0r"), (7, false, c"ab7")] {
             scratch.write_options(c"ab", stack, is_replay);

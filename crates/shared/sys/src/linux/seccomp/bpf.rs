@@ -1,7 +1,7 @@
 //! Evaluates classic BPF on a `struct seccomp_data`.
 
 /// A `struct sock_filter`.
-pub(super) type Instruction = [u8; 8];
+pub type Instruction = [u8; 8];
 
 const INSTRUCTIONS_MAX: usize = 4096;
 const DATA_BYTES: u32 = 64;
@@ -73,7 +73,7 @@ impl Machine {
 }
 
 /// Whether each instruction is known, and no path leads past the end.
-pub(super) fn is_valid(code: &[Instruction]) -> bool {
+pub fn is_valid(code: &[Instruction]) -> bool {
     let stays_inside = |(following, &instruction): (usize, &Instruction)| {
         let is_conditional = u16::from(instruction[0]) & 7 == JUMP && u16::from(instruction[0]) != JUMP;
         match (Machine { x: 1, ..Machine::default() }).step(instruction, &[0; 8]) {
