@@ -1,10 +1,9 @@
 // Exits with 0 if the call that the argument names works as it does without relive.
 #include <errno.h>
 #include <fcntl.h>
-#include <linux/filter.h>
-#include <linux/seccomp.h>
+#include <stdio.h>
 #include <string.h>
-#include <sys/prctl.h>
+#include <sys/epoll.h>
 #include <sys/ptrace.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
@@ -17,16 +16,22 @@ static int can_trace(void) {
     return wait(&status) > 0 && status == 0;
 }
 
-static int can_filter(void) {
-    struct sock_filter rules[] = {
-        BPF_STMT(BPF_LD | BPF_W | BPF_ABS, 0),
-        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_chdir, 0, 1),
-        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | EPERM),
-        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
-    };
-    prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0);
-    prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &(struct sock_fprog){4, rules});
-    return chdir("/") < 0;
+static int set_up_ring(void) { return syscall(SYS_io_uring_setup, 4, (char[120]){0}); }
+
+// Ends in one of three ways if there is no ring. It has an epoll instance too, as many users of io_uring do.
+static int needs_ring(const char *end) {
+    epoll_create1(0);
+    if (set_up_ring() >= 0) return 0;
+    if (!strcmp(end, "complain")) perror("no ring");
+    if (!strcmp(end, "crash")) *(volatile int *)NULL = 0;
+    return 1;
+}
+
+// Like libuv, this builds its event loop whether or not there is a ring.
+static int probes(const char *end) {
+    set_up_ring();
+    epoll_create1(0);
+    return !strcmp(end, "fail");
 }
 
 static int has_no_high_descriptor(void) {
@@ -39,9 +44,10 @@ static int has_no_high_descriptor(void) {
 int main(int argc, char **argv) {
     if (argc < 2) return 2;
     if (!strcmp(argv[1], "trace")) return !can_trace();
-    if (!strcmp(argv[1], "filter")) return !can_filter();
+    if (!strcmp(argv[1], "ring")) return needs_ring(argv[2]);
+    if (!strcmp(argv[1], "probe")) return probes(argv[2]);
     if (!strcmp(argv[1], "descriptors")) return !has_no_high_descriptor();
-    // Like libuv, this does without io_uring. It fails the first time, as a flaky test may.
+    // This does without io_uring, though it turns to no substitute. It fails the first time, as a flaky test may.
     syscall(SYS_io_uring_setup, 0, NULL);
     return open("has-run", O_CREAT | O_EXCL | O_WRONLY, 0600) >= 0;
 }

@@ -34,6 +34,10 @@ the same error (marked *silent*), for `clone3` with `CLONE_VM` (libc falls back 
 standard output or error. That call fails with EINVAL there, like `sendfile` and `splice`, so that the program writes \
 the bytes itself.
 
+Nor is there a line for a *probe*: a call of `io_uring_setup` or `io_setup` after which the thread turns to a substitute. Its \
+next call then builds or runs a loop that waits for descriptors (`epoll`, `poll`, `select`, `eventfd`, `pipe`, `signalfd`, \
+`timerfd_create`), or is a `pread` or `pwrite`. Calls on memory, locks and clocks in between do not count.
+
 Arguments are numbered from zero. Unless stated otherwise, memory is written if the call succeeded and the pointer \
 is not null.
 

@@ -22,7 +22,7 @@ pub mod written;
 pub use document::{Document, Errno};
 pub use encoded::Encoded;
 pub use output::{Bytes, Output, When};
-pub use refusals::Denied;
+pub use refusals::{Denied, Sequel, has_substitutes};
 pub use requests::{Request, resolve};
 pub use row::{Blocking, Call, DescriptorUse, Order, SignalMask, Timeout};
 pub use table::{FIRST_NUMBERS, LATER_NUMBERS, NUMBERS_END, find, number_of, row};

@@ -1,6 +1,7 @@
-//! Decides which refused calls the user is warned about: those where the kernel might have answered differently.
+//! Decides which refused calls the user is warned about: those where the kernel might have answered differently,
+//! unless the program only probes for them.
 
-use crate::{Memory, Resolved, Treatment, find, resolve};
+use crate::{Effect, Memory, Resolved, Treatment, find, resolve, row};
 use core::fmt::{self, Display, Formatter};
 
 /// Calls and requests that every x86-64 kernel fails with the errno of their row.
@@ -33,6 +34,71 @@ const REFUSED_BY_KERNELS: &[&str] = &[
     "ARCH_CET_EXEC",
     "ARCH_CET_ALLOC_SHSTK",
 ];
+
+/// The calls that set up asynchronous I/O. Many kernels and containers lack it, so programs probe for it.
+const ASYNCHRONOUS_IO: &[&str] = &["io_uring_setup", "io_setup"];
+
+/// What a program does without it: it builds or runs a loop that waits for descriptors, or it does the I/O itself.
+const SUBSTITUTES: &[&str] = &[
+    "epoll_create",
+    "epoll_create1",
+    "epoll_ctl",
+    "epoll_wait",
+    "epoll_pwait",
+    "epoll_pwait2",
+    "poll",
+    "ppoll",
+    "select",
+    "pselect6",
+    "eventfd",
+    "eventfd2",
+    "pipe",
+    "pipe2",
+    "signalfd",
+    "signalfd4",
+    "timerfd_create",
+    "pread64",
+    "preadv",
+    "preadv2",
+    "pwrite64",
+    "pwritev",
+    "pwritev2",
+];
+
+/// Calls that say nothing about where a thread is heading, besides those on its memory, locks and registers.
+const HOUSEKEEPING: &[&str] = &["close", "getpid", "gettid", "getrandom", "clock_gettime", "gettimeofday", "time"];
+
+/// Whether other calls can do the job of the refused call `number`.
+pub fn has_substitutes(number: usize) -> bool {
+    ASYNCHRONOUS_IO.contains(&row(number).name)
+}
+
+/// What a thread's next call says about a refused call that [has substitutes](has_substitutes).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sequel {
+    /// The thread does without the refused call, which was therefore a probe.
+    Substitute,
+    /// Nothing yet.
+    Housekeeping,
+    /// The thread may be reporting the error, or giving up.
+    Other,
+}
+
+impl Sequel {
+    /// The meaning of the call `number`.
+    pub fn of(number: usize) -> Self {
+        let call = row(number);
+        match call.treatment {
+            _ if SUBSTITUTES.contains(&call.name) => Self::Substitute,
+            // The thread may try again with other flags.
+            _ if HOUSEKEEPING.contains(&call.name) || has_substitutes(number) => Self::Housekeeping,
+            Treatment::Execute(Effect::Memory | Effect::Futex | Effect::Schedule | Effect::ThreadState) => {
+                Self::Housekeeping
+            }
+            _ => Self::Other,
+        }
+    }
+}
 
 /// A refused call that might have succeeded without relive. Displays as `call` or `call (request)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,9 +139,22 @@ impl Display for Denied {
 
 #[cfg(test)]
 mod tests {
-    use super::REFUSED_BY_KERNELS;
-    use crate::{Request, Resolved, Treatment, find};
+    use super::{ASYNCHRONOUS_IO, HOUSEKEEPING, REFUSED_BY_KERNELS, SUBSTITUTES, Sequel};
+    use crate::{Request, Resolved, Treatment, find, number_of};
     use std::vec::Vec;
+
+    #[test]
+    fn each_call_after_a_probe_has_its_meaning() {
+        let housekeeping = [ASYNCHRONOUS_IO, HOUSEKEEPING, &["mmap", "futex"]].concat();
+        let other = ["write", "openat", "io_uring_enter", "tgkill", "exit_group"];
+        for (names, sequel) in
+            [(SUBSTITUTES, Sequel::Substitute), (&housekeeping, Sequel::Housekeeping), (&other, Sequel::Other)]
+        {
+            for name in names {
+                assert_eq!(number_of(name).map(Sequel::of), Some(sequel), "{name}");
+            }
+        }
+    }
 
     #[test]
     fn each_silent_refusal_names_one_refused_row() {

@@ -16,11 +16,14 @@ pub enum Kind {
     RefusedCall,
     /// A sanitizer has skipped its leak check.
     LeakCheck,
+    /// A call has been refused for which the program may only have probed. If it needed the call, there is a
+    /// [`Kind::RefusedCall`] too.
+    Probe,
 }
 
 impl Kind {
     /// All kinds, in the order of their numbers.
-    pub const ALL: [Self; 4] = [Self::OwnFailure, Self::Sanitizer, Self::RefusedCall, Self::LeakCheck];
+    pub const ALL: [Self; 5] = [Self::OwnFailure, Self::Sanitizer, Self::RefusedCall, Self::LeakCheck, Self::Probe];
 }
 
 /// The first case of one kind in a recording.

@@ -13,13 +13,45 @@ fn with_refused_calls() -> Site {
 #[test]
 fn a_failure_after_a_refused_call_names_that_call() {
     let site = with_refused_calls();
-    for (call, words) in [("trace", "refused a call of ptrace")] {
-        site.run(&format!("./calls {call}")).expect_code(0);
-        let kept = site.run(&format!("{KEEP} ./calls {call}")).expect_code(1);
-        assert!(kept.stderr.lines().last().unwrap().contains(words), "{}", kept.stderr);
-        let hunted = site.run(&format!("relive hunt -n 9 ./calls {call}")).expect_code(125);
-        expect_message(&hunted, &["passes without relive", words]);
+    let words = "refused a call of ptrace";
+    site.run("./calls trace").expect_code(0);
+    let kept = site.run(&format!("{KEEP} ./calls trace")).expect_code(1);
+    assert!(kept.stderr.lines().last().unwrap().contains(words), "{}", kept.stderr);
+    expect_message(&site.run("relive hunt -n 9 ./calls trace").expect_code(125), &["passes without relive", words]);
+}
+
+#[test]
+fn a_program_that_needs_io_uring_is_told_however_it_ends() {
+    let site = with_refused_calls();
+    for level in ["auto", "syscall"] {
+        for (end, status) in [("exit", 1), ("complain", 1), ("crash", 128 + 11)] {
+            let kept = site.run(&format!("{KEEP} --level {level} ./calls ring {end}; exit $?")).expect_code(status);
+            expect_message(&kept, &["its call of io_uring_setup can't be recorded"]);
+            expect_message(&kept, &["may have caused this failure", "refused a call of io_uring_setup"]);
+        }
     }
+}
+
+/// Requires that relive says nothing about a test that passes, and only names the trace of one that fails.
+fn expect_no_blame(site: &Site, options: &str, passes: &str, fails: &str) {
+    assert_eq!(site.run(&format!("{KEEP} {options} {passes}")).expect_code(0).stderr, "");
+    let failed = site.run(&format!("{KEEP} {options} {fails}")).expect_code(1);
+    assert!(matches!(messages(&failed)[..], [line] if line.starts_with("kept the trace")), "{}", failed.stderr);
+}
+
+#[test]
+fn a_probe_gets_neither_a_line_nor_the_blame() {
+    let site = with_refused_calls();
+    for level in ["auto", "serial", "syscall"] {
+        expect_no_blame(&site, &format!("--level {level}"), "./calls probe pass", "./calls probe fail");
+    }
+}
+
+#[test(full)]
+fn node_gets_neither_for_the_probes_of_libuv() {
+    needs::program("node").require();
+    let test = "node \"$GUESTS\"/verdicts/may_throw.js";
+    expect_no_blame(&Site::new(), "", test, &format!("{test} fail"));
 }
 
 #[test]
@@ -42,7 +74,7 @@ fn a_test_keeps_a_file_with_the_name_of_the_manifest() {
 
 #[test]
 fn a_program_that_does_without_a_refused_call_has_its_own_failures() {
-    with_refused_calls().run("relive hunt -n 1 ./calls probe").expect_code(66);
+    with_refused_calls().run("relive hunt -n 1 ./calls flaky").expect_code(66);
 }
 
 #[test]
@@ -51,7 +83,7 @@ fn a_test_sees_neither_the_descriptors_of_its_trace_nor_a_warning() {
     for level in ["auto", "serial", "syscall"] {
         site.run(&format!("{KEEP} --level {level} ./calls descriptors")).expect_code(0);
     }
-    let ended = site.run(&format!("{KEEP} sh -c 'test -z \"$(./calls probe 2>&1)\"'")).expect_code(0);
+    let ended = site.run(&format!("{KEEP} sh -c 'test -z \"$(./calls ring exit 2>&1)\"'")).expect_code(0);
     expect_message(&ended, &["io_uring_setup"]);
 }
 

@@ -8,10 +8,7 @@ use relive_testing::timed::{self, Running, TOOL_FAILED};
 fn expect_whole_run(site: &Site, words: &str, output: &str) {
     for command in [&format!("rm -rf t; relive record -q -o t {words}"), "relive replay t"] {
         let ended = site.run(command).expect_code(0);
-        // node tries io_uring, which relive refuses with one line.
-        let said: Vec<_> =
-            messages(&ended).into_iter().filter(|line| !line.contains("call of io_uring_setup")).collect();
-        assert_eq!((&*ended.text(), said), (output, vec![]), "{words}");
+        assert_eq!((&*ended.text(), messages(&ended)), (output, vec![]), "{words}");
     }
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod emulate;
 pub(crate) mod fast_path;
 mod output_size;
 pub mod passthrough;
+pub(crate) mod probes;
 pub(crate) mod unsupported;
 pub mod vdso;
 pub mod wrapped;
@@ -334,6 +335,7 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
     // SAFETY: guaranteed by the caller, in each branch.
     unsafe {
         let Some(thread) = active_thread() else { return passthrough::handle(number, &arguments) };
+        probes::before_call(thread, number);
         if setxid::is_setxid_handler(number, thread) {
             return program_call::program_syscall(number, &arguments);
         }

@@ -48,6 +48,7 @@ use relive_order::kind::Family;
 use relive_sys::abi::tls;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::syscall;
+use relive_syscall_table::Denied;
 use relive_trace::layout::ChunkHeader;
 
 /// The runtime's state of one thread. It is not `Sync`, so a reference cannot leave the thread that got it.
@@ -146,6 +147,8 @@ pub struct Thread {
     pub(crate) filter: Newest,
     /// relive is calling libc for its own purposes, so no filter applies.
     pub(crate) is_unfiltered: Cell<bool>,
+    /// A refusal that is not reported yet, with its errno; see [`crate::environment::dispatch::probes`].
+    pub(crate) possible_probe: Cell<Option<(Denied, u16)>>,
     /// The `sigaltstack` on which a handler is running; see [`crate::environment::signals::altstack`].
     pub altstack: Cell<Option<[u64; 3]>>,
     /// The thread is in glibc's setxid signal handler; see [`crate::environment::process::setxid`].
@@ -339,6 +342,7 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*const Thr
         passthrough: Cell::new(false),
         filter: Newest::default(),
         is_unfiltered: Cell::new(false),
+        possible_probe: Cell::new(None),
         altstack: Cell::new(None),
         in_setxid_handler: Cell::new(false),
         is_writing: Cell::new(false),

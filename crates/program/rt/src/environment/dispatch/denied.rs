@@ -3,6 +3,7 @@
 //! Their results follow from their arguments, so they have no records. The recorded program behaves differently from a
 //! native run here, so the user is warned.
 
+use super::probes;
 use crate::environment::seccomp;
 use crate::state::control::{self, Mode};
 use crate::state::log;
@@ -35,15 +36,23 @@ pub(crate) fn refuse(number: usize, arguments: &[usize; 6], errno: u16) -> isize
     let is_harmless = number == CLONE3 && Program.try_u64(arguments[0]).is_some_and(|flags| flags & CLONE_VM != 0);
     if !is_harmless
         && let Some(denied) = Denied::of(number, arguments, &Program)
-        && is_first_refusal(denied.name())
+        && control::mode() == Mode::Record
+        && !probes::defer(number, denied, errno)
     {
+        report(denied, errno);
+    }
+    -(errno as isize)
+}
+
+/// Gives the user the line for a refusal, once in each process.
+pub(super) fn report(denied: Denied, errno: u16) {
+    if is_first_refusal(denied.name()) {
         let (id, errno) = (control::pid(), Errno(errno));
         log::interferes(Kind::RefusedCall, format_args!("it has refused a call of {denied}"));
         log::line(format_args!(
             "process {id}: its call of {denied} can't be recorded and fails with {errno}; --order-only allows it"
         ));
     }
-    -(errno as isize)
 }
 
 /// The result of a call that would move data to the session's output without passing the program's memory.

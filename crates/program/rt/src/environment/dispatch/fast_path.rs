@@ -123,7 +123,9 @@ pub(crate) fn is_fast_path(number: usize, arguments: &[usize; 6]) -> bool {
         return false;
     }
     !is_print_wanted(number, arguments[0])
-        && recording().is_some_and(|thread| !thread.serial.is_on() && !thread.malloc.hides_call(number))
+        && recording().is_some_and(|thread| {
+            !thread.serial.is_on() && !thread.malloc.hides_call(number) && thread.possible_probe.get().is_none()
+        })
 }
 
 /// The calling thread's state, if it is recording, is neither forking nor in passthrough mode, and no hunt wants its inputs.

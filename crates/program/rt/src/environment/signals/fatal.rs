@@ -17,6 +17,7 @@ pub(crate) use crash::before_unlocated_crash;
 pub use crash::{note_abort, note_reported};
 
 use super::spawn_child;
+use crate::environment::dispatch::probes;
 use crate::gate::operation;
 use crate::state::control::{self, Mode};
 use crate::state::vfork_child;
@@ -159,6 +160,7 @@ pub(crate) fn prepare_death(fatal: FatalSignal, info: &Info, context: &Context) 
         syscall::forbid_core_dumps();
         return true;
     }
+    probes::give_up();
     if writes::claim_end() {
         chunk::note_fatal_signal(fatal, &crash::state(fatal, info, context));
     }
