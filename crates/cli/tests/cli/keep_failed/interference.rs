@@ -65,6 +65,16 @@ fn a_failure_under_a_limit_that_the_test_has_set_is_not_blamed_on_it() {
 }
 
 #[test]
+fn a_test_that_forbids_itself_to_write_files_is_not_killed_for_its_trace() {
+    let site = Site::new();
+    site.run("gcc -o no_files \"$GUESTS\"/verdicts/no_files.c").expect_code(0);
+    for level in ["auto", "syscall"] {
+        let ended = site.run(&format!("{KEEP} --level {level} ./no_files </dev/zero")).expect_code(0);
+        expect_message(&ended, &["ulimit -f"]);
+    }
+}
+
+#[test]
 fn a_test_keeps_a_file_with_the_name_of_the_manifest() {
     let site = Site::new();
     site.run(&format!("{KEEP} -o out sh -c 'echo mine > out/manifest.json; exit 3'")).expect_code(3);

@@ -384,6 +384,7 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
         } else {
             crate::gate::record::catch_up_with_tsc_trap(thread);
             if number == SETRLIMIT || number == PRLIMIT64 && arguments[2] != 0 {
+                inputs_file::forget_file_limit();
                 denied::note_tight_limit();
             }
         }
@@ -483,7 +484,6 @@ unsafe fn handle_rlimit(thread: &Thread, row: &Call, number: usize, arguments: &
     // SAFETY: guaranteed by the caller; the second call has no output pointer.
     unsafe {
         let result = emulate::emulate(thread, row, number, arguments, row.execute_outputs);
-        inputs_file::forget_file_limit();
         if control::mode() == Mode::Replay && result == 0 && !is_skipped {
             // The recorded pid is not valid in replay; 0 means the calling process.
             let first = if number == PRLIMIT64 { 0 } else { first };

@@ -5,7 +5,7 @@
 use super::control;
 use core::fmt::{self, Write};
 use core::sync::atomic::{AtomicU32, Ordering};
-use relive_sys::linux::syscall;
+use relive_sys::linux::{signal, syscall};
 use relive_trace::control::flag;
 use relive_trace::interference::Kind;
 
@@ -42,14 +42,17 @@ impl Line {
     }
 }
 
-/// Writes one line, `relive: …`, to the program's stderr. If a test has redirected that, the launcher gets the line instead.
+/// Writes one line, `relive: …`, to the program's stderr. If a test has redirected that, or the program's limit on file size
+/// forbids the write, the launcher gets the line instead.
 pub fn line(text: fmt::Arguments<'_>) {
     if is_test() && is_redirected() {
         return tell_launcher(text);
     }
     let mut line = Line::of(format_args!("relive: {text}"));
     line.bytes[line.len] = b'\n';
-    syscall::write(STDERR, &line.bytes[..=line.len]);
+    if signal::write_unsignalled(STDERR, &line.bytes[..=line.len]) == syscall::EFBIG && control::control().is_some() {
+        tell_launcher(text);
+    }
 }
 
 fn is_test() -> bool {
