@@ -56,7 +56,7 @@ pub(crate) struct HuntArgs {
     /// Stop after this many runs [default: 1000, fewer with --again, or no limit with --time]
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     runs: Option<u64>,
-    /// End after this time, such as 90s or 10m, but finish the first run and one that seems to hang; --why gets what is left, and at least a quarter of it
+    /// End after this time, such as 90s or 10m, but finish the first run, one that has changed files and one that seems to hang; --why gets what is left, and at least a quarter of it
     #[arg(long, value_name = "TIME", value_parser = flags::time)]
     time: Option<Duration>,
     /// Count a run as failed if it takes longer than this, unless only its strategy has slowed it
@@ -71,7 +71,7 @@ pub(crate) struct HuntArgs {
     /// The first seed; later runs get the next numbers [default: random]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
-    /// Make this many runs at a time [default: enough to fill the cores if the first runs share no port, path or server; else 1]
+    /// Make this many runs at a time, as long as they share no file, port or server [default: enough to fill the cores]
     #[arg(short, long, value_name = "J", value_parser = RangedU64ValueParser::<usize>::new().range(1..=256))]
     jobs: Option<usize>,
     /// Give each job its own loopback, /tmp and view of the working folder; what the runs change there is not kept
@@ -285,7 +285,6 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
         Hunted::Interrupted(signal) => (exit::of_signal(signal), None),
         Hunted::Nothing if options.races && (summary.analysed == 0 || summary.undecided > 0) => (OWN_FAILURE, None),
         Hunted::Nothing if summary.passed == 0 || !summary.native_failures.is_empty() => (OWN_FAILURE, None),
-        Hunted::Nothing if summary.runs_owed() > 0 => (OWN_FAILURE, None),
         Hunted::Nothing if settings.again.is_some() && !again::has_reached(&summary) => (OWN_FAILURE, None),
         Hunted::Nothing => (0, None),
     };
@@ -299,7 +298,6 @@ fn hunt_and_report(settings: &HuntOptions<'_>, start: Instant, named: Option<&Pa
     if status == OWN_FAILURE || failure.is_none() && !options.quiet && !options.json {
         match settings.again {
             _ if !summary.native_failures.is_empty() => summary::report_native_failures(&summary),
-            _ if summary.runs_owed() > 0 => summary::report_doubtful_collision(&summary),
             Some(Again { recipe, .. }) if summary.undecided == 0 || !options.races => {
                 again::report_no_failure(recipe, &summary, seconds);
             }

@@ -12,12 +12,6 @@ pub enum HuntError {
     /// The system does not allow `--isolate`.
     #[error("hunt with --isolate: {0}")]
     Isolation(#[from] relive_processes::isolation::IsolationError),
-    /// Under `--isolate`, the program fails in this way with and without relive. Otherwise it passes.
-    #[error(
-        "hunt: the program passes without --isolate, but with it {0}; an isolated run can't reach an outside server, \
-         rename a folder that existed before, or change a file of another user or group"
-    )]
-    FailsIsolated(String),
     /// The command is a test runner that has run no test.
     #[error("hunt: {0}")]
     NoTest(NoTest),

@@ -162,8 +162,6 @@ pub struct Summary {
     pub collision: Option<String>,
     /// A phrase for the run that has failed while its wall clock skipped to the next second at each reading.
     pub skipped_seconds: Option<String>,
-    /// The runs that had passed before that one, although they shared something too.
-    pub(crate) passed_sharing: u64,
     pub(crate) capacity: Capacity,
     pub(crate) usual: Usual,
     /// Some run has passed without its sanitizer's leak check.
@@ -176,12 +174,6 @@ impl Summary {
     /// The number of runs that count neither as passed nor as failed.
     pub fn dropped(&self) -> u64 {
         self.overdue + self.too_slow + u64::from(self.collision.is_some())
-    }
-
-    /// How many more runs must pass alone before the dropped collision is unlikely to have been a rare failure of the program.
-    /// If it came after N runs, 3 N further ones would show it again with a probability of 95 %.
-    pub fn runs_owed(&self) -> u64 {
-        (3 * self.passed_sharing).saturating_sub(self.passed - self.passed_sharing)
     }
 
     /// What has kept the runs from going in parallel.

@@ -1,22 +1,19 @@
 //! Runs the real program: recorded, in a `relive record --chaos` process that makes one run at a time, or natively.
 
 pub(crate) mod capacity;
+pub(crate) mod company;
 pub(crate) mod files;
 pub(crate) mod footprint;
 pub(crate) mod job;
 pub(crate) mod launchers;
-pub(crate) mod leftovers;
 pub(crate) mod native;
 mod recorder;
 pub(crate) mod script;
 mod shared_file;
 pub(crate) mod test_programs;
-mod trouble;
 
-use crate::HuntOptions;
 use crate::experiments::Stop;
 use job::Job;
-use launchers::Launchers;
 use relive_processes::launch::signals::BlockedSignals;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::os::fd::BorrowedFd;
@@ -29,16 +26,13 @@ pub(crate) fn wait<'a>(sources: impl Iterator<Item = BorrowedFd<'a>>, blocked: &
     let sources = sources.chain([blocked.descriptor()]);
     // After any error the processes are simply looked at again.
     let _ = poll(&mut sources.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect::<Vec<_>>(), Some(&TICK));
-    // A signal from the terminal has also reached the programs, whose deaths are then no findings.
     blocked.poll_termination().map_or(Ok(()), |signal| Err(Stop::Interrupted(signal)))
 }
 
 /// The same until one of `jobs` may be able to advance.
 pub(crate) fn wait_for<'a>(
     jobs: impl Iterator<Item = &'a Job> + Clone,
-    (launchers, options): (&Launchers, &HuntOptions<'_>),
     blocked: &'a BlockedSignals,
 ) -> Result<(), Stop> {
-    let is_any_ready = jobs.clone().any(|job| job.is_ready(launchers, options));
-    if is_any_ready { Ok(()) } else { wait(jobs.filter_map(Job::descriptor), blocked) }
+    if jobs.clone().any(Job::is_ready) { Ok(()) } else { wait(jobs.filter_map(Job::descriptor), blocked) }
 }

@@ -10,7 +10,7 @@ use crate::generators::Planner;
 use crate::generators::findings::Conclusion;
 use crate::runs::capacity::Capacity;
 use crate::runs::files::RunFiles;
-use crate::runs::footprint::Footprint;
+use crate::runs::job::ending;
 use crate::runs::job::{Analysis, Job, Progress};
 use crate::runs::launchers::Launchers;
 use crate::runs::wait_for;
@@ -24,7 +24,7 @@ use relive_store::saved_files::binaries;
 use relive_trace::interference::Kind;
 use relive_trace::recording::Recording;
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The search for candidates watches all data under locks, so it may take this many times as long as an analysis.
 const CANDIDATES_FACTOR: u32 = 10;
@@ -35,6 +35,8 @@ const UNFINISHED_FACTOR: u32 = 3;
 const UNFINISHED_MARGIN: Duration = Duration::from_secs(1);
 /// The output of this many of the first runs shows what passing runs print.
 const USUAL_RUNS: u64 = 16;
+/// Each job makes this many runs between two pauses for native runs, since a pause idles it for about half a run.
+const RUNS_PER_PAUSE: u64 = 16;
 
 /// Hunts until a run fails or a limit is reached. `on_passed` is called after each run that has passed.
 ///
@@ -53,12 +55,14 @@ pub fn hunt(options: &HuntOptions<'_>, on_passed: &mut dyn FnMut()) -> Result<(H
             capacity: Capacity::new(options.jobs),
             ..Summary::default()
         },
-        ended: Vec::new(),
-        is_native_run_due: false,
+        jobs: Vec::new(),
+        next_pause: 0,
         native_runs: Vec::new(),
         too_slow: Vec::new(),
     };
-    let hunted = match hunt.run(on_passed) {
+    let result = hunt.run(on_passed);
+    let finished = hunt.finish_jobs();
+    let hunted = match result.and_then(|found| finished.map(|()| found)) {
         Ok(found) => found.map_or(Hunted::Nothing, |found| Hunted::Found(Box::new(found))),
         Err(Stop::Interrupted(signal)) => Hunted::Interrupted(signal),
         Err(Stop::OutOfTime) => unreachable!("each step with a deadline deals with that"),
@@ -76,9 +80,9 @@ struct Hunt<'a> {
     planner: Planner,
     budget: Budget,
     summary: Summary,
-    /// The footprints of the runs that have ended since one began that is still going, after the times of their ends.
-    ended: Vec<(Instant, Footprint)>,
-    is_native_run_due: bool,
+    jobs: Vec<Job>,
+    /// How many runs must have passed before the jobs pause again for native runs.
+    next_pause: u64,
     native_runs: Vec<NativeRun>,
     /// The failures that relive's own cost has been shown to cause.
     too_slow: Vec<Identity>,
@@ -86,28 +90,31 @@ struct Hunt<'a> {
 
 impl Hunt<'_> {
     fn run(&mut self, on_passed: &mut dyn FnMut()) -> Result<Option<Found>, Stop> {
-        let mut jobs: Vec<Job> = Vec::new();
         let signs = KnownSigns::default();
         loop {
-            self.start_or_end(&mut jobs)?;
-            if jobs.is_empty() {
+            self.start_or_end()?;
+            if self.jobs.is_empty() {
                 return self.check_leaks().map(|()| None);
             }
-            wait_for(jobs.iter(), (&self.launchers, self.options), &self.blocked)?;
+            wait_for(self.jobs.iter(), &self.blocked)?;
             self.summary.capacity.watch();
-            for index in (0..jobs.len()).rev() {
-                let progress = jobs[index].advance(self.options, &mut self.launchers, &self.blocked)?;
-                jobs[index].check_verdict(&progress, self.options, &signs)?;
+            for index in (0..self.jobs.len()).rev() {
+                let progress = self.jobs[index].advance(self.options, &mut self.launchers, &self.blocked)?;
+                self.jobs[index].check_verdict(&progress, self.options, &signs)?;
                 if matches!(progress, Progress::Busy) {
                     continue;
                 }
-                let mut job = jobs.remove(index);
+                let mut job = self.jobs.remove(index);
                 let next = match progress {
                     Progress::Passed | Progress::Failed(_) if job.is_native => {
                         self.after_native_run(&job, &progress)?;
                         continue;
                     }
-                    Progress::Failed(failure) => match self.after_failure(&job, failure, std::mem::take(&mut jobs))? {
+                    Progress::Failed(failure) => match self.after_failure(&job, failure)? {
+                        Some(found) => return Ok(Some(found)),
+                        None => break,
+                    },
+                    Progress::Shares(shared, failure) => match self.after_sharing(job, shared, failure)? {
                         Some(found) => return Ok(Some(found)),
                         None => break,
                     },
@@ -123,34 +130,47 @@ impl Hunt<'_> {
                         return Ok(Some(job.found(Failure::Race)?));
                     }
                     Progress::Analysed(analysis, findings) => self.after_analysis(&job, analysis, findings),
-                    Progress::Passed | Progress::Busy => self.after_run(&job, &jobs)?,
+                    Progress::Passed | Progress::Busy => self.after_run(&job)?,
                 };
                 if let Some((analysis, time)) = next.filter(|(_, time)| !time.is_zero()) {
                     job.analyse(analysis, time, self.options, &self.blocked)?;
-                    jobs.insert(index, job);
+                    self.jobs.insert(index, job);
                 } else {
                     job.files.remove();
                     self.summary.passed += 1;
                     on_passed();
-                    self.plan_native_run();
                 }
             }
         }
     }
 
-    /// Returns the run of `job`, unless relive or one of the `others` has made it fail.
-    fn after_failure(&mut self, job: &Job, failure: Failure, others: Vec<Job>) -> Result<Option<Found>, Stop> {
+    fn finish_jobs(&mut self) -> Result<(), Stop> {
+        ending::finish(std::mem::take(&mut self.jobs), self.options, &mut self.launchers, &self.blocked)
+    }
+
+    /// Returns the run of `job`, unless relive has made it fail.
+    fn after_failure(&mut self, job: &Job, failure: Failure) -> Result<Option<Found>, Stop> {
         let found = self.describe(job, failure)?;
-        let company = self.part_from(job, others)?;
+        // They would disturb any trial.
+        self.finish_jobs()?;
+        let found = if found.skips_seconds() { found } else { self.with_load(found, job.beside)? };
+        self.unless_harmless(found, job.interference(Kind::RefusedCall), &job.files)
+    }
+
+    /// Returns `found`, or removes its `files`. `refusal` names a call that relive has refused it.
+    fn unless_harmless(
+        &mut self,
+        found: Found,
+        refusal: Option<String>,
+        files: &RunFiles,
+    ) -> Result<Option<Found>, Stop> {
         let found = if found.skips_seconds() {
             self.follow_skipped_seconds(&found).map(|()| None)?
-        } else if let Some(found) = self.unless_collision(found, company)? {
-            self.unless_own_doing(found, job.interference(Kind::RefusedCall))?
         } else {
-            None
+            self.unless_own_doing(found, refusal)?
         };
         if found.is_none() {
-            job.files.remove();
+            files.remove();
         }
         Ok(found)
     }
@@ -170,41 +190,44 @@ impl Hunt<'_> {
     }
 
     /// Starts the runs for which there is room, or ends those for which there is no more time.
-    fn start_or_end(&mut self, jobs: &mut Vec<Job>) -> Result<(), HuntError> {
+    fn start_or_end(&mut self) -> Result<(), HuntError> {
         let ended = self.summary.passed + self.summary.dropped();
         let mut runs_left = self.options.runs - ended;
         if self.budget.time_left().is_zero() {
             runs_left = u64::from(ended == 0);
-            self.is_native_run_due = false;
             // An analysis has a deadline of its own, and still reports what it has.
-            jobs.retain(|job| job.run == 1 || job.is_in_analysis() || !job.is_native && self.may_hang(job));
+            let jobs = std::mem::take(&mut self.jobs).into_iter();
+            let (staying, late) = jobs.partition(|job| job.run == 1 || job.is_in_analysis() || self.may_hang(job));
+            self.jobs = staying;
+            self.jobs.extend(ending::withdraw(late)?);
         }
-        while self.has_room(jobs) {
-            let Self { options, launchers, blocked, .. } = self;
-            let recorded = jobs.iter().filter(|job| !job.is_native).count();
-            if self.is_native_run_due && recorded == jobs.len() {
-                self.is_native_run_due = false;
+        while self.has_room() {
+            let is_native = self.jobs.iter().all(Job::is_in_analysis) && self.is_native_run_due();
+            let Self { options, launchers, blocked, jobs, .. } = self;
+            if is_native {
+                self.next_pause = self.summary.passed + RUNS_PER_PAUSE * self.summary.jobs as u64;
                 jobs.push(Job::native(options, launchers, blocked)?);
-            } else if (recorded as u64) < runs_left {
+            } else if (jobs.len() as u64) < runs_left {
                 let (run, experiment) = self.planner.next(options, &mut self.summary, self.budget.shortest_run());
                 let files = RunFiles(options.scratch.join(run.to_string()));
-                jobs.push(Job::start(options, (run, files), experiment, options.timeout, launchers, blocked)?);
+                let limits = (options.timeout, self.summary.capacity.needs_guard());
+                jobs.push(Job::start(options, (run, files), experiment, limits, launchers, blocked)?);
             } else {
                 break;
             }
         }
-        self.summary.jobs = self.summary.jobs.max(jobs.len());
+        self.summary.jobs = self.summary.jobs.max(self.jobs.len());
         Ok(())
     }
 
-    fn has_room(&self, jobs: &[Job]) -> bool {
-        let capacity = &self.summary.capacity;
-        // A native run has no footprint, so nothing would show its collision.
-        let must_be_alone =
-            !capacity.shares_nothing() && (self.is_native_run_due || jobs.iter().any(|it| it.is_native));
-        // A run that is cut off leaves its temporary files behind.
+    fn has_room(&self) -> bool {
+        let (capacity, jobs) = (&self.summary.capacity, &self.jobs);
+        // relive can't see what a native run does, so that goes alone.
+        let pauses = self.summary.passed >= self.next_pause && self.is_native_run_due();
+        let must_wait = jobs.iter().any(|job| job.is_unseen() || pauses && !job.is_in_analysis());
+        // It would only be withdrawn.
         let has_time = self.budget.time_left() > capacity.usual_time();
-        jobs.is_empty() || !must_be_alone && has_time && capacity.admits(jobs.iter())
+        jobs.is_empty() || !must_wait && has_time && capacity.admits(jobs.iter())
     }
 
     /// Whether the run had taken far longer than all others when the time was up. Only its timeout can decide then.
@@ -221,10 +244,8 @@ impl Hunt<'_> {
     }
 
     /// Counts a run that has passed. Returns its analysis and the time for that, if it gets one.
-    fn after_run(&mut self, job: &Job, others: &[Job]) -> io::Result<Option<(Analysis, Duration)>> {
-        let footprint = job.footprint(self.options)?;
-        self.summary.capacity.learn(job, &footprint);
-        self.remember(footprint, others);
+    fn after_run(&mut self, job: &Job) -> io::Result<Option<(Analysis, Duration)>> {
+        self.summary.capacity.learn(job);
         self.planner.learn(job, self.options, &mut self.summary)?;
         if self.summary.passed < USUAL_RUNS {
             self.summary.usual.add(&job.identity(None)?);

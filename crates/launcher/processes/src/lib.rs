@@ -8,6 +8,7 @@ pub mod draft;
 pub mod file_limit;
 pub mod isolation;
 pub mod launch;
+pub mod leftovers;
 pub mod maps;
 pub mod nested;
 pub mod output_file;

@@ -55,6 +55,23 @@ pub fn link(pid: u32, name: &str) -> Option<PathBuf> {
     fs::read_link(path(pid, name)).ok()
 }
 
+/// Whether the process ignores this signal.
+pub fn ignores(pid: u32, signal: Signal) -> bool {
+    let mask = value(&path(pid, "status"), "SigIgn:").and_then(|mask| u64::from_str_radix(&mask, 16).ok());
+    mask.is_some_and(|mask| mask >> (signal.as_raw() - 1) & 1 != 0)
+}
+
+/// A regular file that the children of this process inherit open for writing, apart from the standard streams.
+pub fn inherited_file() -> Option<PathBuf> {
+    use relive_sys::linux::constants::{O_ACCMODE, O_CLOEXEC};
+    fs::read_dir("/proc/self/fd").ok()?.flatten().find_map(|entry| {
+        let number = entry.file_name().to_str()?.parse::<u32>().ok().filter(|&number| number > 2)?;
+        let flags = usize::from_str_radix(&value(&format!("/proc/self/fdinfo/{number}"), "flags:")?, 8).ok()?;
+        let is_inherited = flags & O_ACCMODE != 0 && flags & O_CLOEXEC == 0;
+        fs::read_link(entry.path()).ok().filter(|path| is_inherited && path.is_file())
+    })
+}
+
 /// Whether the process has a thread that has not ended.
 pub fn alive(pid: u32) -> bool {
     live_thread(pid).is_some()

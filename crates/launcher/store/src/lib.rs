@@ -23,6 +23,7 @@ pub mod ring;
 pub mod saved_files;
 pub mod solution;
 pub mod source_facts;
+pub mod trouble;
 pub mod unpack;
 
 pub use entries::Entry;

@@ -9,6 +9,7 @@ pub mod cell;
 pub mod checked_memory;
 pub mod control;
 pub(crate) mod filters;
+pub(crate) mod footprint;
 pub(crate) mod fork_child;
 pub(crate) mod invariant;
 pub(crate) mod launcher_fds;

@@ -1,6 +1,7 @@
 //! Keeps the replays behind a hunt's report within `--time`, and starts none after Ctrl-C.
 
 use anyhow::{Result, bail};
+use relive_hunt::runs_under_way;
 use relive_processes::launch::signals::{BlockedSignals, is_asked_to_end};
 use relive_processes::procfs;
 use rustix::process::Signal;
@@ -48,7 +49,8 @@ impl Limit {
             scope.spawn(move || {
                 while has_finished.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                     if self.check().is_err() {
-                        for (pid, _) in procfs::descendants(std::process::id(), &[]) {
+                        // The trials of a recipe may have changed files.
+                        for (pid, _) in procfs::descendants(std::process::id(), &runs_under_way()) {
                             procfs::signal(pid, Signal::KILL);
                         }
                     }

@@ -175,6 +175,12 @@ pub(super) fn keep_and_report(
     let early = (found.failure != Failure::Timeout).then(|| show_failure(&found, None, options));
     let mut locks = replay();
     let run = early.unwrap_or_else(|| show_failure(&found, locks.as_ref().ok().and_then(Option::as_ref), options));
+    if options.isolate && summary.passed == 0 {
+        message::say(
+            "no run has passed; under --isolate a run can't reach an outside server, rename a folder that existed before, or \
+             change a file of another user or group",
+        );
+    }
     settings.again.inspect(|it| again::report_failure(it.recipe, found.failure, summary));
     let mut process = name_process(folder, locks.as_ref().ok().and_then(Option::as_ref), limit);
     process.iter().filter(|(it, _)| it.number != 0).for_each(|(_, sentence)| message::say(sentence));

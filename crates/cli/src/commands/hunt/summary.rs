@@ -39,11 +39,7 @@ pub(super) fn report_native_failures(summary: &Summary) {
 
 pub(super) fn mention_shared(summary: &Summary, options: &HuntArgs) {
     let Some(Shared { name, can_be_isolated }) = summary.shared() else { return };
-    let advice = match summary.collision {
-        _ if *can_be_isolated && !options.isolate => "; with --isolate each job has its own",
-        None => "; if that does no harm, --jobs makes more",
-        Some(_) => "",
-    };
+    let advice = if *can_be_isolated && !options.isolate { "; with --isolate each job has its own" } else { "" };
     message::say(format_args!("the runs share {name}, so they went one at a time{advice}"));
 }
 
@@ -128,11 +124,7 @@ pub(super) fn next_hunt(options: &HuntArgs, again: Option<&Path>) -> String {
 /// A rare failure of the program itself passes alone too, so even `--quiet` does not hide this.
 pub(super) fn report_collision(summary: &Summary) {
     if let Some((run, shared)) = summary.collision.as_ref().zip(summary.shared()) {
-        message::say(format_args!(
-            "dropped {run}: another run was using {}, and alone it passed; if sharing that does no harm, the failure is \
-             real, so hunt with --jobs 1",
-            shared.name
-        ));
+        message::say(format_args!("dropped {run}: another run was using {}, and alone it passed", shared.name));
     }
 }
 
@@ -144,14 +136,6 @@ pub(super) fn report_skipped_seconds(summary: &Summary) {
              that run out"
         ));
     }
-}
-
-pub(super) fn report_doubtful_collision(summary: &Summary) {
-    message::say(format_args!(
-        "undecided: many runs had passed beside each other, so the dropped failure may be the program's own; {} alone would \
-         tell",
-        output::counted(summary.runs_owed(), "more run")
-    ));
 }
 
 pub(super) fn report_dropped(summary: &Summary, options: &HuntArgs) {

@@ -4,6 +4,7 @@ use crate::recorder::args::RecordArgs;
 use crate::recorder::{job, record_run};
 use anyhow::{Context, Result};
 use relive_hunt::{Request, Requests};
+use relive_processes::leftovers::end_process;
 use relive_session::record::Memory;
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 use std::fs::File;
@@ -29,8 +30,11 @@ pub(super) fn run(options: &RecordArgs) -> Result<u8> {
         }
         is_first = false;
         let recorded = record_run(&options, Path::new(&request.trace), &memory)?;
+        if requests.is_interrupted() {
+            return Ok(recorded.outcome.exit_status());
+        }
         // A server of this run would meet the next one.
-        recorded.cut_off.iter().for_each(|process| relive_hunt::end_process(process.pid));
+        recorded.cut_off.iter().for_each(|process| end_process(process.pid));
         if recorded.incomplete.is_some() || recorded.may_have_left_processes {
             return Ok(recorded.outcome.exit_status());
         }

@@ -4,6 +4,7 @@ mod again;
 mod controls;
 mod cost;
 mod fences;
+mod files;
 mod jobs;
 mod litmus;
 mod runners;

@@ -1,9 +1,10 @@
-//! Decides how many runs go at a time: one until two successive runs have shared nothing, and then as many as fill the
-//! cores. A run that sleeps needs only a share of one.
+//! Decides how many runs go at a time: one until a run has not needed to be alone, and then as many as fill the
+//! cores, until they share something. A run that sleeps needs only a share of one.
 
-use super::footprint::{Footprint, Shared};
+use super::footprint::Shared;
 use super::job::Job;
 use relive_processes::resources::Resources;
+use relive_trace::footprint::reader::Footprint;
 use std::time::Duration;
 
 /// More would gain little, because each run also costs the hunt's own process some time.
@@ -25,8 +26,8 @@ enum Sharing {
     /// With the most runs for which there is memory.
     Nothing(usize),
     Something(Shared),
-    /// A run may have failed because of that.
-    Collision(Shared),
+    /// The runs are MPI jobs, which have no footprint.
+    Unseen,
 }
 
 /// What the finished runs have shown about their needs.
@@ -62,7 +63,7 @@ impl Capacity {
         }
     }
 
-    /// A trial that meets another one would mislead its search, so `--jobs` is only a limit for trials.
+    /// Load would mislead a search, so `--jobs` is only a limit for trials.
     pub(crate) fn for_trials(&self) -> Self {
         Self { asked: None, limit: self.limit.min(TRIALS_MAX), used_waiting: USED_WAITING_OF_TRIALS, ..self.clone() }
     }
@@ -76,7 +77,7 @@ impl Capacity {
     }
 
     /// Learns from a run that has ended.
-    pub(crate) fn learn(&mut self, job: &Job, footprint: &Footprint) {
+    pub(crate) fn learn(&mut self, job: &Job) {
         let cpu_time = Duration::from_micros(job.chaos.cpu_us.unwrap_or(0));
         let idle_time = job.elapsed().saturating_sub(cpu_time);
         self.runs += 1;
@@ -84,36 +85,39 @@ impl Capacity {
         if job.stall_time().is_zero() {
             self.idle_time = Some(self.idle_time.unwrap_or(idle_time).min(idle_time));
         }
+        match (&self.sharing, &job.footprint) {
+            (Sharing::Unknown, Some(footprint)) => self.decide(job, footprint),
+            (Sharing::Unknown, None) if job.is_mpi_job() => self.sharing = Sharing::Unseen,
+            _ => {}
+        }
+    }
+
+    /// This only spares the hunt a withdrawal. Whatever it decides, runs that have company are guarded.
+    fn decide(&mut self, job: &Job, footprint: &Footprint) {
         let last = std::mem::replace(&mut self.last, footprint.clone());
-        // The first runs may fill caches, which the later ones only read.
-        let is_early = self.runs as usize <= self.asked.unwrap_or(1) + 1;
-        self.sharing = match (&self.sharing, footprint.shared_with(&last)) {
-            (Sharing::Something(_) | Sharing::Collision(_), _) => return,
-            (_, Some(shared)) if !is_early => Sharing::Something(shared),
-            (_, Some(_)) => Sharing::Unknown,
-            _ if !footprint.is_complete || !last.is_complete => Sharing::Unknown,
-            (Sharing::Unknown, None) => {
+        let need = footprint.needs().as_deref().map(Shared::of);
+        let shared = need.or_else(|| Shared::between(footprint, &last)).or_else(|| job.left_for_check.clone());
+        self.sharing = match (self.runs, shared) {
+            // The first run may fill caches, which the later ones only read.
+            (1, _) | (2, Some(_)) => Sharing::Unknown,
+            (_, Some(shared)) => Sharing::Something(shared),
+            (_, None) => {
                 let free = Resources::free();
                 let fitting = (free.bytes / self.needs.bytes).min(free.threads / self.needs.threads) / FREE_PARTS;
                 Sharing::Nothing((fitting as usize).min(self.cores * JOBS_PER_CORE_MAX))
             }
-            (Sharing::Nothing(_), None) => return,
         };
     }
 
-    pub(crate) fn has_seen_sharing(&self) -> bool {
-        matches!(self.sharing, Sharing::Something(_))
-    }
-
-    pub(crate) fn note_collision(&mut self, shared: Shared) {
-        self.sharing = Sharing::Collision(shared);
+    /// From now on the runs go one at a time.
+    pub(crate) fn note(&mut self, shared: Shared) {
+        self.sharing = Sharing::Something(shared);
     }
 
     /// What keeps the runs from going in parallel.
     pub(crate) fn obstacle(&self) -> Option<&Shared> {
         match &self.sharing {
-            Sharing::Something(shared) if self.asked.is_none() => Some(shared),
-            Sharing::Collision(shared) => Some(shared),
+            Sharing::Something(shared) if self.asked != Some(1) => Some(shared),
             _ => None,
         }
     }
@@ -122,12 +126,17 @@ impl Capacity {
         matches!(self.sharing, Sharing::Nothing(_))
     }
 
+    /// Whether a run that starts now may get company.
+    pub(crate) fn needs_guard(&self) -> bool {
+        self.shares_nothing() && self.most() > 1
+    }
+
     /// The most runs at a time.
     pub(crate) fn most(&self) -> usize {
         match (&self.sharing, self.asked) {
-            (Sharing::Collision(_), _) | (Sharing::Unknown | Sharing::Something(_), None) => 1,
-            (_, Some(asked)) => asked,
+            (Sharing::Nothing(_) | Sharing::Unseen, Some(asked)) => asked,
             (&Sharing::Nothing(most), None) => most.clamp(1, self.limit),
+            _ => 1,
         }
     }
 

@@ -1,23 +1,19 @@
-//! Says whether two runs use a common port, path or server, so that they could disturb each other.
+//! The hunt's side of a run's [footprint](relive_trace::footprint): it tells the run what it may do, and reads what it has used.
 
-use relive_trace::footprint::Use;
-use std::collections::BTreeSet;
-use std::ffi::OsStr;
+use super::shared_file::SharedFile;
+use relive_trace::footprint::reader::Footprint;
+use relive_trace::footprint::{ENTRIES_MAX, PRIVATE_BYTES, TEXT_BYTES, Use};
+use relive_trace::stalls::StallFile;
+use std::io;
+use std::mem::offset_of;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
-/// These have no state, or each process has its own.
-const HARMLESS: &str = "/proc /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty /dev/ptmx /dev/pts /dev/fd /dev/stdout /dev/stderr";
+/// A process may lose its core between a call and the entry in its footprint. A call that takes longer is silently left out.
+const LOGGING_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The names that a run has used.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Footprint {
-    names: BTreeSet<(Use, PathBuf)>,
-    /// The runtime has logged all of them.
-    pub(crate) is_complete: bool,
-}
-
-/// What two runs have in common.
+/// What keeps runs from going in parallel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shared {
     /// A phrase such as `port 8080`.
@@ -26,50 +22,23 @@ pub struct Shared {
     pub can_be_isolated: bool,
 }
 
-fn is_isolated_with(folders: &[PathBuf], name: &Path) -> bool {
-    let is_address =
-        ["port ", "the socket @"].iter().any(|start| name.as_os_str().as_bytes().starts_with(start.as_bytes()));
-    is_address || folders.iter().any(|folder| name.starts_with(folder))
-}
-
-impl Footprint {
-    /// Reads the text of a [log](relive_trace::footprint::FootprintLog). `private` are the folders of an isolated run.
-    pub(super) fn parse(text: &[u8], is_complete: bool, private: Option<&[PathBuf]>) -> Self {
-        let entry = |bytes: &[u8]| {
-            let (&how, name) = bytes.split_first()?;
-            Some((Use::of(how)?, Path::new(OsStr::from_bytes(name)).components().collect::<PathBuf>()))
-        };
-        let mut names: BTreeSet<(Use, PathBuf)> = text.split(|&byte| byte == 0).filter_map(entry).collect();
-        let is_own = |name: &PathBuf| [Use::Changes, Use::Gets].iter().any(|&how| names.contains(&(how, name.clone())));
-        let own_servers: Vec<_> = names.iter().filter(|it| it.0 == Use::Reaches && is_own(&it.1)).cloned().collect();
-        names.retain(|entry @ (how, name)| {
-            let is_private = *how != Use::Reaches && private.is_some_and(|folders| is_isolated_with(folders, name));
-            !own_servers.contains(entry) && !is_private && !HARMLESS.split(' ').any(|it| name.starts_with(it))
-        });
-        Self { names, is_complete }
+impl Shared {
+    pub(super) fn of(name: &Path) -> Self {
+        let is_address =
+            ["port ", "the socket @"].iter().any(|it| name.as_os_str().as_bytes().starts_with(it.as_bytes()));
+        let can_be_isolated = is_address || private_folders().iter().any(|folder| name.starts_with(folder));
+        Self { name: relive_timeline::printable(name.display().to_string()), can_be_isolated }
     }
 
-    /// The first name by which this run can affect `other`.
-    fn affecting(&self, other: &Self) -> Option<(Use, PathBuf)> {
-        let has = |how, name: &Path| other.names.contains(&(how, name.to_owned()));
-        self.names.iter().find_map(|(how, name)| match how {
-            Use::Changes if has(Use::Changes, name) || has(Use::Tries, name) => Some((*how, name.clone())),
-            Use::Changes => name.parent().filter(|folder| has(Use::Lists, folder)).map(|it| (Use::Lists, it.into())),
-            Use::Gets if has(Use::Tries, name) => Some((*how, name.clone())),
-            Use::Reaches if has(Use::Reaches, name) => Some((*how, name.clone())),
-            _ => None,
+    /// Something by which one of the two runs can affect the other.
+    pub(super) fn between(one: &Footprint, other: &Footprint) -> Option<Self> {
+        let (how, name) = one.shared_with(other)?;
+        let shared = Self::of(name);
+        Some(if how == Use::Lists {
+            Self { name: format!("the entries of {}", shared.name), ..shared }
+        } else {
+            shared
         })
-    }
-
-    pub(crate) fn shared_with(&self, other: &Self) -> Option<Shared> {
-        let (how, name) = self.affecting(other).or_else(|| other.affecting(self))?;
-        let can_be_isolated = how != Use::Reaches && is_isolated_with(&private_folders(), &name);
-        let name = match how {
-            Use::Reaches => format!("the server at {}", name.display()),
-            Use::Lists => format!("the entries of {}", name.display()),
-            _ => name.display().to_string(),
-        };
-        Some(Shared { name: relive_timeline::printable(name), can_be_isolated })
     }
 }
 
@@ -82,32 +51,57 @@ pub(super) fn private_folders() -> Vec<PathBuf> {
     all
 }
 
-#[cfg(test)]
-mod tests {
-    use super::{Footprint, Path};
+/// These take the [`StallFile`] of a run.
+impl SharedFile {
+    pub(super) fn allow(&self, what: u64) -> io::Result<()> {
+        self.write(offset_of!(StallFile, footprint.allowed), [what])
+    }
 
-    #[test]
-    fn runs_meet_where_one_can_notice_what_the_other_does() {
-        for (one, other, shared) in [
-            ("c/w/out", "c/w/./out", Some("/w/out")),
-            ("c/tmp/a1,c/dev/null", "c/tmp/b2,c/dev/null", None),
-            ("c/w/cache", "t/w/cache", Some("/w/cache")),
-            ("t/w/cache", "t/w/cache", None),
-            ("c/w/a1,l/w/", "c/w/b2,l/w/", Some("/w")),
-            ("c/tmp/a/x,l/tmp/a/", "c/tmp/b/x,l/tmp/b/", None),
-            ("cport 80,gport 80,rport 80", "tport 80", Some("port 80")),
-            ("gport 40001,rport 40001", "gport 40001,rport 40001", None),
-            ("gport 40001", "tport 40001", Some("port 40001")),
-            ("rport 5432", "rport 5432", Some("port 5432")),
-        ] {
-            let [one, other] = [one, other].map(|it| Footprint::parse(it.replace(',', "\0").as_bytes(), true, None));
-            assert_eq!(one.affecting(&other).map(|(_, name)| name).as_deref(), shared.map(Path::new), "{one:?}");
+    pub(super) fn describe_run(&self, since: u64, is_isolated: bool, private: &[PathBuf]) -> io::Result<()> {
+        let text: Vec<u8> =
+            private.iter().flat_map(|path| [path.as_os_str().as_bytes(), b"\0"]).flatten().copied().collect();
+        // A path that is left out only counts as shared.
+        self.write_bytes(
+            offset_of!(StallFile, footprint.private),
+            if text.len() < PRIVATE_BYTES { &text } else { &[] },
+        )?;
+        self.write(offset_of!(StallFile, footprint.since), [since])?;
+        self.write(offset_of!(StallFile, footprint.is_isolated), [is_isolated.into()])
+    }
+
+    /// Says before its start that the run needs to be alone.
+    pub(super) fn set_need(&self, name: &Path) -> io::Result<()> {
+        self.write_bytes(offset_of!(StallFile, footprint.text), name.as_os_str().as_bytes())?;
+        self.write(offset_of!(StallFile, footprint.text_length), [name.as_os_str().len() as u64 + 1])?;
+        self.write(offset_of!(StallFile, footprint.needs), [1])
+    }
+
+    pub(super) fn needs_to_be_alone(&self) -> io::Result<bool> {
+        Ok(self.count(offset_of!(StallFile, footprint.needs))? != 0)
+    }
+
+    /// `None` if no process has kept the log, as in an MPI job.
+    pub(super) fn footprint(&self) -> io::Result<Option<Footprint>> {
+        if self.count(offset_of!(StallFile, footprint.is_kept))? == 0 {
+            return Ok(None);
+        }
+        // A name is written before what refers to it, so it is read after that.
+        let needs = self.count(offset_of!(StallFile, footprint.needs))? as u64;
+        let length = self.count(offset_of!(StallFile, footprint.length))?.min(ENTRIES_MAX);
+        let entries = self.read(offset_of!(StallFile, footprint.entries), length)?;
+        let words = self.count(offset_of!(StallFile, footprint.text_length))?.min(TEXT_BYTES).div_ceil(8);
+        let text = self.read::<1>(offset_of!(StallFile, footprint.text), words)?;
+        Ok(Some(Footprint::new(&entries, text.into_iter().flat_map(|[word]| word.to_le_bytes()).collect(), needs)))
+    }
+}
+
+/// Waits until the footprints in these files have all that their runs have made.
+pub(super) fn await_pending_calls<'a>(files: impl Iterator<Item = &'a SharedFile>) -> io::Result<()> {
+    let start = Instant::now();
+    for file in files {
+        while file.count(offset_of!(StallFile, footprint.pending_calls))? != 0 && start.elapsed() < LOGGING_TIME_MAX {
+            std::thread::sleep(Duration::from_millis(1));
         }
     }
-
-    #[test]
-    fn isolated_runs_share_only_what_is_outside_their_folders() {
-        let footprint = Footprint::parse(b"c/w/out\0cport 80\0c/x/log\0\0\0?", true, Some(&["/w".into()]));
-        assert_eq!(footprint.names.iter().map(|(_, name)| name).collect::<Vec<_>>(), ["/x/log"]);
-    }
+    Ok(())
 }

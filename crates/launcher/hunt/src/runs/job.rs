@@ -1,12 +1,13 @@
 //! One run of a hunt: a recording or native run, the user's check, then perhaps a race analysis, each a child process.
 
+pub(crate) mod ending;
 mod verdict;
 
+use super::company::{Presence, runs_under_way};
 use super::files::RunFiles;
-use super::footprint::Footprint;
-use super::launchers::{GRACE, Launcher, Launchers, Reply, Request, Seat};
-use super::leftovers::{kill_descendants, kill_group};
-use super::script::{Script, await_pending_calls, footprint_in, stall_file, visits_in};
+use super::footprint::Shared;
+use super::launchers::{Launcher, Launchers, Reply, Request, Seat};
+use super::script::{Script, stall_file, visits_in};
 use super::shared_file::SharedFile;
 use crate::experiments::Experiment;
 use crate::experiments::changes::{self, Made, SECOND, phase_before, phase_of};
@@ -14,10 +15,12 @@ use crate::experiments::identity::Identity;
 use crate::{Failure, Findings, Found, HuntError, HuntOptions};
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::{Outcome, SupervisedChild};
+use relive_processes::leftovers::{GRACE, kill_descendants, kill_group};
 use relive_processes::syscalls::cpu_time;
 use relive_processes::wrapper;
 use relive_session::record::{Plan, Steering};
 use relive_store::failure::failed_process;
+use relive_trace::footprint::reader::Footprint;
 use relive_trace::manifest::{Chaos, Manifest};
 use relive_trace::recording::Recording;
 use relive_trace::script::ThreadRun;
@@ -47,7 +50,7 @@ pub(crate) enum Analysis {
 enum Stage {
     Record,
     Native,
-    /// The run has passed so far. Its check waits for that of another run, because relive can't see what checks share.
+    /// The run has passed so far. Its check waits until nothing else is under way, because relive can't see what it does.
     BeforeCheck,
     Check,
     Analysis(Analysis),
@@ -59,6 +62,8 @@ pub(crate) enum Progress {
     Busy,
     Passed,
     Failed(Failure),
+    /// It can't count, because it had company. All runs must be withdrawn, since the others may have noticed it.
+    Shares(Shared, Option<Failure>),
     Analysed(Analysis, Findings),
 }
 
@@ -73,18 +78,29 @@ pub(crate) struct Job {
     worker: Option<Worker>,
     /// `None` once the run has been judged.
     seat: Option<Seat>,
-    /// Present during its check.
-    turn_to_check: Option<Rc<()>>,
+    /// Present while the program or its check is under way.
+    presence: Option<Presence>,
+    /// It may have company, so it may change only what it has made.
+    is_guarded: bool,
+    /// That of the finished recording, if it has one.
+    pub(crate) footprint: Option<Footprint>,
+    /// The number of runs that have overlapped it.
+    pub(crate) beside: usize,
+    /// A file that it has left for its check, which the checks of other runs would find too.
+    pub(crate) left_for_check: Option<Shared>,
     pub(crate) is_native: bool,
     was_cut_short: bool,
     pub(crate) started: Instant,
+    /// How long the recording has taken, and then how long the check has waited.
+    recording_time: Duration,
+    waiting_time: Duration,
     /// When the current stage is ended. A recording has its own timeout.
     deadline: Option<Instant>,
     pub(crate) chaos: Chaos,
     /// That of the finished recording. An MPI job has one for each rank instead.
     manifest: Option<Manifest>,
     script: Option<Script>,
-    stalls: Option<SharedFile>,
+    stalls: Option<Rc<SharedFile>>,
 }
 
 /// The process that does a job's current stage.
@@ -104,10 +120,16 @@ impl Job {
             stage: Stage::Record,
             worker: None,
             seat: Some(seat),
-            turn_to_check: None,
+            presence: None,
+            is_guarded: false,
+            footprint: None,
+            beside: 0,
+            left_for_check: None,
             is_native: false,
             was_cut_short: false,
             started: Instant::now(),
+            recording_time: Duration::ZERO,
+            waiting_time: Duration::ZERO,
             deadline: None,
             chaos: Chaos::default(),
             manifest: None,
@@ -116,12 +138,12 @@ impl Job {
         }
     }
 
-    /// Starts the recording of the run with this number and these files.
+    /// Starts the recording of the run with this number and these files. Unless it `is_guarded`, it must stay alone.
     pub(crate) fn start(
         options: &HuntOptions<'_>,
         (run, files): (u64, RunFiles),
         experiment: Experiment,
-        timeout: Duration,
+        (timeout, is_guarded): (Duration, bool),
         launchers: &mut Launchers,
         blocked: &BlockedSignals,
     ) -> Result<Self, HuntError> {
@@ -129,7 +151,8 @@ impl Job {
         let script = options.logs_thread_runs.then(|| Script::new(script, given.as_ref())).transpose()?;
         let has_visits =
             plan.steering.is_plain() || matches!(plan.steering, Steering::Holds(_) | Steering::DelayedStores(_));
-        let stalls = stall_file(has_visits.then_some(changes))?;
+        let stalls = stall_file(has_visits.then_some(changes))?.map(Rc::new);
+        stalls.iter().try_for_each(|log| launchers.company.join((log, &files), is_guarded, options))?;
         let request = Request {
             trace: files.trace().into(),
             output: files.output().map(Into::into),
@@ -141,15 +164,16 @@ impl Job {
         let mut seat = launchers.take(options)?;
         let delay = phase.map(|phase| phase_before(phase_of(SystemTime::now()) + phase_before(phase)));
         delay.filter(|&delay| delay + PHASE_TOLERANCE < SECOND).inspect(|&delay| std::thread::sleep(delay));
-        let shared = [script.as_ref().map(|script| &script.0), stalls.as_ref()];
+        let shared = [script.as_ref().map(|script| &script.0), stalls.as_deref()];
         let launcher = seat.record(options, request, shared, blocked)?;
         let mut job = Self::new(run, files, seat);
+        (job.presence, job.is_guarded) = (Some(Presence::of(launcher.pid())), is_guarded);
         (job.worker, job.experiment, job.script, job.stalls) =
             (Some(Worker::Launcher(launcher)), experiment, script, stalls);
         Ok(job)
     }
 
-    /// Starts the program without relive.
+    /// Starts the program without relive. It must stay alone.
     pub(crate) fn native(
         options: &HuntOptions<'_>,
         launchers: &mut Launchers,
@@ -159,7 +183,7 @@ impl Job {
         job.is_native = true;
         let [stdout, stderr] = job.files.output().map(File::create);
         let mut command = Command::new(&options.command[0]);
-        command.args(&options.command[1..]).stdin(Stdio::null()).stdout(stdout?).stderr(stderr?).process_group(0);
+        command.args(&options.command[1..]).stdin(Stdio::null()).stdout(stdout?).stderr(stderr?);
         options.test_programs.inspect(|programs| programs.prepare(&mut command));
         job.begin(Stage::Native, &mut command, options.timeout, blocked)?;
         Ok(job)
@@ -204,7 +228,11 @@ impl Job {
         blocked: &BlockedSignals,
     ) -> Result<Progress, HuntError> {
         let ended = if self.stage == Stage::BeforeCheck { Some(Outcome::Exited(0)) } else { self.poll()? };
+        if let Some(need) = self.refused_need()? {
+            return Ok(Progress::Shares(need, None));
+        }
         let Some(outcome) = ended else { return Ok(Progress::Busy) };
+        self.presence = None;
         let unless_zero = |failure: fn(Outcome) -> Failure| (outcome != Outcome::Exited(0)).then(|| failure(outcome));
         let failure = match self.stage {
             Stage::Record => self.judge_recording(outcome)?,
@@ -213,22 +241,61 @@ impl Job {
             Stage::BeforeCheck | Stage::Check => unless_zero(Failure::Check),
             Stage::Analysis(analysis) => return Ok(Progress::Analysed(analysis, self.findings(outcome)?)),
         };
-        if let Some(check) = options.check.filter(|_| failure.is_none() && self.stage != Stage::Check) {
-            self.stage = Stage::BeforeCheck;
-            self.turn_to_check = launchers.turn_to_check(options);
-            if self.turn_to_check.is_some() {
+        if self.stage == Stage::Record
+            && let Some(shared) = self.leave_company(failure.is_some(), options, launchers)?
+        {
+            return Ok(Progress::Shares(shared, failure));
+        }
+        if let (Some(check), None, false) = (options.check, failure, self.stage == Stage::Check) {
+            if self.stage != Stage::BeforeCheck {
+                (self.stage, self.recording_time) = (Stage::BeforeCheck, self.started.elapsed());
+            }
+            if runs_under_way().is_empty() {
+                self.waiting_time = self.started.elapsed().saturating_sub(self.recording_time);
                 self.begin(Stage::Check, &mut self.files.check(check)?, options.timeout, blocked)?;
             }
             return Ok(Progress::Busy);
         }
-        self.turn_to_check = None;
         launchers.give_back(self.seat.take().expect("a run is judged once"));
         Ok(failure.map_or(Progress::Passed, Progress::Failed))
     }
 
+    /// The thing before which a guarded recording waits, if it does.
+    fn refused_need(&self) -> io::Result<Option<Shared>> {
+        match &self.stalls {
+            Some(log) if self.is_guarded && self.stage == Stage::Record && log.needs_to_be_alone()? => {
+                Ok(log.footprint()?.and_then(|footprint| footprint.needs()).as_deref().map(Shared::of))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Called when the recording has ended. Returns what it has shared with its company.
+    fn leave_company(
+        &mut self,
+        has_failed: bool,
+        options: &HuntOptions<'_>,
+        launchers: &mut Launchers,
+    ) -> io::Result<Option<Shared>> {
+        let Some(log) = &self.stalls else { return Ok(None) };
+        self.footprint = log.footprint()?;
+        let Some(footprint) = &self.footprint else { return Ok(None) };
+        if options.check.is_some() && !has_failed {
+            self.left_for_check = footprint.made().find(|path| path.symlink_metadata().is_ok()).map(Shared::of);
+        }
+        let (shared, beside) = launchers.company.leave((log, footprint), has_failed)?;
+        self.beside = beside;
+        Ok(if self.is_guarded { shared.or_else(|| self.left_for_check.clone()) } else { None })
+    }
+
     /// Whether it can go on without an event.
-    pub(crate) fn is_ready(&self, launchers: &Launchers, options: &HuntOptions<'_>) -> bool {
-        self.stage == Stage::BeforeCheck && launchers.turn_to_check(options).is_some()
+    pub(crate) fn is_ready(&self) -> bool {
+        self.stage == Stage::BeforeCheck && runs_under_way().is_empty()
+    }
+
+    /// Whether no run may start, because relive can't see what this one does or is about to do.
+    pub(crate) fn is_unseen(&self) -> bool {
+        matches!(self.stage, Stage::Native | Stage::BeforeCheck | Stage::Check)
     }
 
     /// Whether the run has passed, and is being analysed.
@@ -244,8 +311,9 @@ impl Job {
         blocked: &BlockedSignals,
     ) -> io::Result<()> {
         self.seat.iter().try_for_each(|seat| seat.enter(command))?;
-        wrapper::tie(command);
+        wrapper::tie(command.process_group(0));
         let child = blocked.with_original_state(|| command.spawn())?;
+        self.presence = (!matches!(stage, Stage::Analysis(_))).then(|| Presence::of(child.id()));
         self.worker = Some(Worker::Other(SupervisedChild::new(child)?));
         self.stage = stage;
         self.was_cut_short = false;
@@ -253,9 +321,9 @@ impl Job {
         Ok(())
     }
 
-    /// The time since the start of the recording, or of its analysis.
+    /// The time since the start of the recording, or of its analysis, without the wait for its check.
     pub(crate) fn elapsed(&self) -> Duration {
-        self.started.elapsed()
+        self.started.elapsed().saturating_sub(self.waiting_time)
     }
 
     /// Whether the last stage was ended at its deadline.
@@ -280,17 +348,7 @@ impl Job {
     }
 
     pub(crate) fn visits(&self) -> io::Result<Vec<Visit>> {
-        self.stalls.as_ref().map_or(Ok(Vec::new()), visits_in)
-    }
-
-    pub(crate) fn footprint(&self, options: &HuntOptions<'_>) -> io::Result<Footprint> {
-        let has_log = |_: &&SharedFile| self.manifest.is_some() || self.stage == Stage::Record && self.worker.is_some();
-        self.stalls.as_ref().filter(has_log).map_or(Ok(Footprint::default()), |file| footprint_in(file, options))
-    }
-
-    /// Waits until the footprint has each call that another run may have noticed, or until the `deadline`.
-    pub(crate) fn await_footprint(&self, deadline: Instant) -> io::Result<()> {
-        self.stalls.as_ref().map_or(Ok(()), |file| await_pending_calls(file, deadline))
+        self.stalls.as_deref().map_or(Ok(Vec::new()), visits_in)
     }
 
     pub(crate) fn identity(&self, failure: Option<Failure>) -> io::Result<Identity> {
@@ -324,7 +382,7 @@ impl Job {
             identity: self.identity(Some(failure))?,
             at_random: self.manifest.as_ref().and_then(|manifest| Some(manifest.start.as_ref()?.random.clone())),
             process: failed_number(&self.files.trace()).unwrap_or(0),
-            started: SystemTime::now() - self.elapsed(),
+            started: SystemTime::now() - self.started.elapsed(),
             elapsed: self.elapsed(),
             thread_runs: self.thread_runs()?,
             inputs: self.script.as_ref().map_or(Ok(Vec::new()), Script::inputs)?,
@@ -346,7 +404,7 @@ impl Job {
             command.arg("--suppressions").arg(file);
         }
         command.stdin(Stdio::null()).stdout(File::create(self.files.races())?).stderr(Stdio::null());
-        self.started = Instant::now();
+        (self.started, self.waiting_time) = (Instant::now(), Duration::ZERO);
         self.begin(Stage::Analysis(analysis), &mut command, time, blocked)
     }
 
@@ -354,8 +412,13 @@ impl Job {
     fn end(&mut self) -> Outcome {
         self.was_cut_short = true;
         match self.worker.take() {
-            // Dropping the launcher waits for it.
-            Some(Worker::Launcher(launcher)) => kill_descendants(launcher.pid(), Signal::TERM),
+            Some(Worker::Launcher(launcher)) => {
+                let group = launcher.pid();
+                kill_descendants(group, Signal::TERM);
+                // That waits for it.
+                drop(launcher);
+                kill_group(group);
+            }
             Some(Worker::Other(analysis)) if self.is_in_analysis() => {
                 kill_descendants(analysis.pid(), Signal::TERM);
                 analysis.kill_after(GRACE);

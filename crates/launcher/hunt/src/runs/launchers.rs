@@ -6,12 +6,14 @@
 //!
 //! The descriptors of a run's shared files come with its request. An isolated run could not open those of the hunt.
 
+use super::company::Company;
 use super::footprint::private_folders;
 use super::shared_file::SharedFile;
 use crate::{HuntError, HuntOptions};
 use relive_processes::isolation::Isolation;
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::{Outcome, SupervisedChild};
+use relive_processes::leftovers::GRACE;
 use relive_processes::procfs;
 use relive_session::record::Plan;
 use rustix::io::{Errno, retry_on_intr};
@@ -25,12 +27,9 @@ use std::io::{self, IoSlice, IoSliceMut, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
-use std::rc::Rc;
 use std::time::Duration;
-
-/// How long a relive process may take to remove its files after a request to exit. It is then killed.
-pub(crate) const GRACE: Duration = Duration::from_secs(2);
 
 /// One run.
 #[derive(Debug, Serialize, Deserialize)]
@@ -90,6 +89,11 @@ impl Requests {
         Ok(Some(request))
     }
 
+    /// Whether the hunt has interrupted the run. It then ends the remaining processes itself, once they have cleaned up.
+    pub fn is_interrupted(&self) -> bool {
+        matches!(net::recv(&self.socket, &mut [0], RecvFlags::DONTWAIT), Ok((1, _)))
+    }
+
     /// Says that the trace is complete, and that no process of the run is left.
     pub fn report_done(&mut self) {
         // If the hunt has ended, `receive` says so.
@@ -117,6 +121,12 @@ pub(crate) struct Launcher {
 impl Launcher {
     pub(crate) fn pid(&self) -> u32 {
         self.child.pid()
+    }
+
+    /// See [`Requests::is_interrupted`]. The launcher gets no further run.
+    pub(crate) fn note_interruption(&self) {
+        // If that fails, the launcher has ended.
+        let _ = self.socket.as_ref().map(|socket| send(socket, &[0], &[]));
     }
 
     /// Readable once [`Launcher::reply`] may have news.
@@ -180,7 +190,7 @@ impl Seat {
         let files: Vec<_> = files.into_iter().flatten().map(SharedFile::descriptor).collect();
         let mut line = serde_json::to_vec(&request)?;
         line.push(b'\n');
-        // A signal to the process group may have ended it meanwhile.
+        // A signal may have ended it meanwhile.
         let takes_it = |it: &Launcher| it.socket.as_ref().is_some_and(|socket| send(socket, &line, &files).is_ok());
         if let Some(launcher) = self.launcher.take().filter(takes_it) {
             return Ok(launcher);
@@ -194,6 +204,8 @@ impl Seat {
         // The launcher's standard error is kept as the program's, and is searched for the launcher's last message.
         command.env_remove(relive_processes::ENV_LOG);
         command.stdin(OwnedFd::from(stdin)).stdout(Stdio::null()).stderr(stderr);
+        // A signal from the terminal reaches only the hunt, which decides what becomes of each run.
+        command.process_group(0);
         self.enter(&mut command)?;
         let child = SupervisedChild::new(blocked.with_original_state(|| command.spawn())?)?;
         Ok(Launcher { child, socket: Some(socket) })
@@ -205,12 +217,11 @@ impl Seat {
     }
 }
 
-/// The seats that no run has.
+/// The seats that no run has, and the runs that have the others.
 #[derive(Debug, Default)]
 pub(crate) struct Launchers {
     idle: Vec<Seat>,
-    /// Each check that is going has a clone.
-    checks: Rc<()>,
+    pub(super) company: Company,
 }
 
 impl Launchers {
@@ -224,10 +235,5 @@ impl Launchers {
 
     pub(super) fn give_back(&mut self, seat: Seat) {
         self.idle.push(seat);
-    }
-
-    /// `None` while another check is going that a new one could meet.
-    pub(super) fn turn_to_check(&self, options: &HuntOptions<'_>) -> Option<Rc<()>> {
-        (options.is_isolated || Rc::strong_count(&self.checks) == 1).then(|| Rc::clone(&self.checks))
     }
 }

@@ -1,10 +1,10 @@
 //! Runs a command without relive, and obeys the user's signals meanwhile.
 
-use super::leftovers::{kill_descendants, kill_group};
 use super::wait;
 use crate::experiments::Stop;
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::{Outcome, SupervisedChild};
+use relive_processes::leftovers::{kill_descendants, kill_group};
 use relive_processes::wrapper;
 use rustix::process::Signal;
 use std::os::unix::process::CommandExt;

@@ -2,6 +2,7 @@
 
 use super::capacity::Capacity;
 use super::files::{Files, RunFiles};
+use super::job::ending;
 use super::job::{Job, Progress};
 use super::launchers::Launchers;
 use super::wait_for;
@@ -62,8 +63,11 @@ impl Recorder<'_> {
         let Some(longest) = self.longest_run else { return options.timeout };
         let time = if found.identity.is_hang() {
             longest * TRIAL_FACTOR
-        } else {
+        } else if self.capacity.shares_nothing() {
             longest.max(found.elapsed) * TRIAL_FACTOR_WITHOUT_HANG
+        } else {
+            // A trial that is only slow must get to restore the files that it has changed.
+            return options.timeout;
         };
         options.timeout.min(time * clock_divisor.unwrap_or(1) + TRIAL_MARGIN)
     }
@@ -80,7 +84,8 @@ impl Recorder<'_> {
             if self.attempts.iter().filter(|it| it.asked == *experiment).count() > earlier {
                 continue;
             }
-            if !self.capacity.admits(self.running()) && (index > 0 || self.capacity.most() == 1) {
+            let is_full = !self.capacity.admits(self.running()) && (index > 0 || self.capacity.most() == 1);
+            if is_full || self.running().any(Job::is_unseen) {
                 break;
             }
             let options = self.catch.options;
@@ -89,18 +94,25 @@ impl Recorder<'_> {
             let timeout = self.timeout(experiment.plan.clock_divisor);
             let files = RunFiles(options.scratch.join(format!("trial-{}", TRIALS.fetch_add(1, Relaxed))));
             (self.catch.on_trial)();
-            let job = Job::start(options, (0, files), experiment, timeout, &mut self.launchers, self.blocked)?;
+            let limits = (timeout, self.capacity.needs_guard());
+            let job = Job::start(options, (0, files), experiment, limits, &mut self.launchers, self.blocked)?;
             self.attempts.push(Attempt { asked, job, trial: None });
         }
         Ok(())
     }
 
+    /// Gives up the first `count` attempts.
+    fn abandon(&mut self, count: usize) -> Result<(), Stop> {
+        let jobs = self.attempts.drain(..count).filter(|it| it.trial.is_none()).map(|it| it.job).collect();
+        ending::finish(jobs, self.catch.options, &mut self.launchers, self.blocked)
+    }
+
     fn finish(&mut self, index: usize, failure: Option<Failure>) -> io::Result<()> {
-        let (options, Attempt { job, trial, .. }) = (self.catch.options, &mut self.attempts[index]);
+        let Attempt { job, trial, .. } = &mut self.attempts[index];
         if failure.is_none() {
             self.longest_run.get_or_insert(job.elapsed());
         }
-        self.capacity.learn(job, &job.footprint(options)?);
+        self.capacity.learn(job);
         let thread_runs = job.thread_runs()?;
         *trial = Some(Trial {
             identity: job.identity(failure)?,
@@ -114,6 +126,13 @@ impl Recorder<'_> {
     }
 }
 
+impl Drop for Recorder<'_> {
+    fn drop(&mut self) {
+        // The caller's next wait sees a signal again.
+        let _ = self.abandon(self.attempts.len());
+    }
+}
+
 impl Oracle for Recorder<'_> {
     fn width(&self) -> usize {
         self.capacity.most()
@@ -122,16 +141,16 @@ impl Oracle for Recorder<'_> {
     fn run(&mut self, experiment: &Experiment, ahead: &[Experiment], deadline: Option<Instant>) -> Result<Trial, Stop> {
         let options = self.catch.options;
         let wanted: Vec<&Experiment> = [experiment].into_iter().chain(ahead).collect();
-        self.attempts.drain(..self.attempts.len().saturating_sub(SPARE_MAX));
+        self.abandon(self.attempts.len().saturating_sub(SPARE_MAX))?;
         loop {
             self.start(&wanted)?;
             let own = self.attempts.iter().position(|it| it.asked == *experiment);
             if let Some(index) = own.filter(|&index| self.attempts[index].trial.is_some()) {
                 return Ok(self.attempts.remove(index).trial.expect("it has ended"));
             }
-            wait_for(self.running(), (&self.launchers, options), self.blocked)?;
+            wait_for(self.running(), self.blocked)?;
             if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-                self.attempts.clear();
+                self.abandon(self.attempts.len())?;
                 return Err(Stop::OutOfTime);
             }
             self.capacity.watch();
@@ -140,6 +159,11 @@ impl Oracle for Recorder<'_> {
                 match job.advance(options, &mut self.launchers, self.blocked)? {
                     Progress::Failed(failure) => self.finish(index, Some(failure))?,
                     Progress::Passed => self.finish(index, None)?,
+                    Progress::Shares(shared, _) => {
+                        self.abandon(self.attempts.len())?;
+                        self.capacity.note(shared);
+                        break;
+                    }
                     Progress::Busy | Progress::Analysed(..) => {}
                 }
             }

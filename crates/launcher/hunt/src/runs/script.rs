@@ -1,15 +1,11 @@
 //! The hunt's side of a [script file](relive_trace::script), and of a [file of stalls](relive_trace::stalls).
 
-use super::footprint::{Footprint, private_folders};
 use super::shared_file::SharedFile;
-use crate::HuntOptions;
-use relive_trace::footprint::TEXT_BYTES;
 use relive_trace::script::{INPUTS_MAX, NOT_GIVEN, PROCESSES_MAX, ScriptFile, THREAD_RUNS_MAX, ThreadRun, source};
 use relive_trace::stalls::{CHANGES_MAX, Change, StallFile, VISITS_MAX, Visit};
 use rustix::process::{Resource, getrlimit};
 use std::io;
 use std::mem::offset_of;
-use std::time::{Duration, Instant};
 
 /// The file of one run.
 #[derive(Debug)]
@@ -102,45 +98,8 @@ pub(super) fn stall_file(changes: Option<&Vec<Change>>) -> io::Result<Option<Sha
     Ok(Some(file))
 }
 
-/// The footprint that a run has logged in such a file.
-pub(super) fn footprint_in(file: &SharedFile, options: &HuntOptions<'_>) -> io::Result<Footprint> {
-    let length = file.count(offset_of!(StallFile, footprint.length))?;
-    let words = file.read::<1>(offset_of!(StallFile, footprint.text), length.min(TEXT_BYTES).div_ceil(8))?;
-    let text: Vec<u8> = words.into_iter().flat_map(|[word]| word.to_le_bytes()).collect();
-    let private = options.is_isolated.then(private_folders);
-    Ok(Footprint::parse(&text, length <= TEXT_BYTES, private.as_deref()))
-}
-
-/// Waits until no call is pending in such a file, or until the `deadline`, since a call may block.
-pub(super) fn await_pending_calls(file: &SharedFile, deadline: Instant) -> io::Result<()> {
-    while file.count(offset_of!(StallFile, footprint.pending_calls))? != 0 && Instant::now() < deadline {
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    Ok(())
-}
-
 /// The visits that a run has logged in such a file.
 pub(super) fn visits_in(file: &SharedFile) -> io::Result<Vec<Visit>> {
     let length = file.count(offset_of!(StallFile, log_length))?.min(VISITS_MAX);
     Ok(file.read(offset_of!(StallFile, log), length)?.into_iter().filter_map(Visit::decode).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Duration, Instant, StallFile, await_pending_calls, offset_of, stall_file};
-
-    #[test]
-    fn a_pending_call_is_awaited_until_it_is_logged_or_the_time_is_up() {
-        let (file, pending) = (stall_file(None).unwrap().unwrap(), offset_of!(StallFile, footprint.pending_calls));
-        file.write(pending, [1]).unwrap();
-        await_pending_calls(&file, Instant::now()).unwrap();
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                std::thread::sleep(Duration::from_millis(20));
-                file.write(pending, [0]).unwrap();
-            });
-            await_pending_calls(&file, Instant::now() + Duration::from_mins(1)).unwrap();
-            assert_eq!(file.count(pending).unwrap(), 0);
-        });
-    }
 }

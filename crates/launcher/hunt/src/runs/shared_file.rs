@@ -22,7 +22,11 @@ impl SharedFile {
     }
 
     pub(crate) fn write(&self, offset: usize, words: impl IntoIterator<Item = u64>) -> io::Result<()> {
-        self.0.write_all_at(&words.into_iter().flat_map(u64::to_le_bytes).collect::<Vec<_>>(), offset as u64)
+        self.write_bytes(offset, &words.into_iter().flat_map(u64::to_le_bytes).collect::<Vec<_>>())
+    }
+
+    pub(super) fn write_bytes(&self, offset: usize, bytes: &[u8]) -> io::Result<()> {
+        self.0.write_all_at(bytes, offset as u64)
     }
 
     /// Reads `count` entries of `N` words.

@@ -48,8 +48,12 @@ impl Budget {
         self.start.checked_add(self.time)
     }
 
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.start.elapsed()
+    }
+
     pub(crate) fn time_left(&self) -> Duration {
-        self.time.saturating_sub(self.start.elapsed())
+        self.time.saturating_sub(self.elapsed())
     }
 
     pub(crate) fn shortest_run(&self) -> Duration {

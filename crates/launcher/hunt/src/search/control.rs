@@ -8,9 +8,8 @@ use crate::experiments::minimise::least;
 use crate::experiments::sequential::sides;
 use crate::experiments::{Experiment, Stop, Trials, Verdict};
 use crate::runs::job::{Job, Progress};
-use crate::runs::launchers::Launchers;
 use crate::runs::wait_for;
-use crate::{Catch, Doubt, Failure, Found, HuntError, HuntOptions};
+use crate::{Catch, Doubt, Failure, Found, HuntError};
 use relive_processes::launch::supervise::Outcome;
 use relive_session::record::Steering;
 use relive_sys::linux::constants::{SIGBUS, SIGSEGV};
@@ -26,6 +25,8 @@ use std::time::{Duration, Instant};
 
 /// One native run follows so many passing ones, and four times as many once there have been enough.
 const RUNS_PER_NATIVE_RUN: u64 = 4;
+/// Where runs go in parallel, the native ones get at most one part in this many of the hunt's time.
+const TIME_PARTS: u32 = 16;
 /// So many runs miss a failure of every second one with a probability of under 1 %.
 const ENOUGH_NATIVE_RUNS: usize = 7;
 /// A run with less CPU time has cost no more than a busy machine delays any program. With more, reported trials decide.
@@ -105,28 +106,25 @@ impl Hunt<'_> {
             if self.native_runs.len() >= count {
                 return Ok(false);
             }
-            self.run_natively(self.budget.time_left())?;
+            if self.budget.time_left().is_zero() {
+                return Err(Stop::OutOfTime);
+            }
+            self.run_natively()?;
         }
         Ok(true)
     }
 
-    /// Makes a native run while no other is going.
-    fn native_job(&self, options: &HuntOptions<'_>, time_left: Duration) -> Result<(Job, Progress), Stop> {
-        let mut launchers = Launchers::default();
-        let mut job = Job::native(options, &mut launchers, &self.blocked)?;
-        while job.elapsed() < time_left {
-            wait_for([&job].into_iter(), (&launchers, options), &self.blocked)?;
-            match job.advance(options, &mut launchers, &self.blocked)? {
-                Progress::Busy => {}
-                progress => return Ok((job, progress)),
+    /// Makes a native run while no other is going. Once it has started, it may finish.
+    fn run_natively(&mut self) -> Result<(), Stop> {
+        self.jobs = vec![Job::native(self.options, &mut self.launchers, &self.blocked)?];
+        loop {
+            wait_for(self.jobs.iter(), &self.blocked).or_else(|stop| self.finish_jobs().and(Err(stop)))?;
+            let progress = self.jobs[0].advance(self.options, &mut self.launchers, &self.blocked)?;
+            if !matches!(progress, Progress::Busy) {
+                let job = self.jobs.remove(0);
+                return Ok(self.after_native_run(&job, &progress)?);
             }
         }
-        Err(Stop::OutOfTime)
-    }
-
-    fn run_natively(&mut self, time_left: Duration) -> Result<(), Stop> {
-        let (job, progress) = self.native_job(self.options, time_left)?;
-        Ok(self.after_native_run(&job, &progress)?)
     }
 
     pub(super) fn after_native_run(&mut self, job: &Job, progress: &Progress) -> io::Result<()> {
@@ -147,29 +145,21 @@ impl Hunt<'_> {
         Ok(())
     }
 
-    /// Called after each run that has passed.
-    pub(super) fn plan_native_run(&mut self) {
-        let period = RUNS_PER_NATIVE_RUN * if self.native_runs.len() < ENOUGH_NATIVE_RUNS { 1 } else { 4 };
-        self.is_native_run_due |= self.summary.passed.is_multiple_of(period);
-    }
-
-    /// Fails if `--isolate` is what makes the program fail.
-    fn check_isolation(&mut self, found: &Found) -> Result<(), Stop> {
-        let outside = &HuntOptions { is_isolated: false, ..self.options.clone() };
-        for _ in 0..FURTHER_SEEDS {
-            if !matches!(self.native_job(self.options, Duration::MAX)?.1, Progress::Failed(_))
-                || !matches!(self.native_job(outside, Duration::MAX)?.1, Progress::Passed)
-            {
-                return Ok(());
-            }
-        }
-        Err(HuntError::FailsIsolated(found.identity.describe(&self.summary.usual)).into())
+    pub(super) fn is_native_run_due(&self) -> bool {
+        let made = self.native_runs.len();
+        let periods = made + 1 + 3 * (made + 1).saturating_sub(ENOUGH_NATIVE_RUNS);
+        // It goes alone, so it keeps all other jobs waiting.
+        let spent: Duration = self.native_runs.iter().map(|run| run.elapsed).sum();
+        let is_affordable = self.summary.capacity.most() == 1 || spent * TIME_PARTS <= self.budget.elapsed();
+        self.summary.passed >= RUNS_PER_NATIVE_RUN * periods as u64
+            && is_affordable
+            && !self.budget.time_left().is_zero()
     }
 
     /// Fails if the program does not pass natively, although all runs have passed without their leak check.
     pub(super) fn check_leaks(&mut self) -> Result<(), Stop> {
         if self.summary.lacks_leak_check && self.native_runs.is_empty() {
-            self.run_natively(Duration::MAX)?;
+            self.run_natively()?;
         }
         let has_leak = self.summary.lacks_leak_check && !self.summary.native_failures.is_empty();
         if has_leak { Err(HuntError::FailsWithLeakCheck.into()) } else { Ok(()) }
@@ -177,9 +167,6 @@ impl Hunt<'_> {
 
     /// Returns the failed run, unless relive has caused the failure. `refusal` names a call that relive has refused it.
     pub(super) fn unless_own_doing(&mut self, found: Found, refusal: Option<String>) -> Result<Option<Found>, Stop> {
-        if self.options.is_isolated && self.summary.passed == 0 {
-            self.check_isolation(&found)?;
-        }
         // No error may lose the failure. Trials would lack the holds of a recipe, which the report names.
         let is_suspect = self.summary.holds.is_empty() && found.may_be_own_cost();
         let doubt = match if is_suspect { self.blame(&found).unwrap_or(Blame::Unknown(None)) } else { Blame::Program } {
@@ -215,7 +202,7 @@ impl Hunt<'_> {
     }
 
     fn fails_only_when_recorded(&mut self, found: &Found) -> Result<bool, Stop> {
-        self.run_natively(Duration::MAX)?;
+        self.run_natively()?;
         let mut trials = self.trials(found);
         for step in 1..=FURTHER_SEEDS {
             let seed = found.chaos.seed.wrapping_add(step);

@@ -1,222 +1,132 @@
-//! Logs the [footprint](relive_trace::footprint) of a hunt's run: its ports, its connections and the paths that it changes.
+//! Sees each system call of a hunt's run before it is made. It holds back those that need the run to be alone, and logs
+//! the [footprint](relive_trace::footprint) of the others.
 
-use crate::state::checked_memory;
-use core::ptr::null_mut;
-use core::sync::atomic::AtomicPtr;
-use core::sync::atomic::Ordering::{Relaxed, SeqCst};
-use relive_sys::linux::constants::{O_ACCMODE, O_TRUNC, PAGE};
-use relive_sys::linux::decimal;
-use relive_sys::linux::syscall::number as call;
-use relive_sys::linux::syscall::{self, syscall6};
-use relive_trace::footprint::{FootprintLog, Use};
+mod calls;
+mod files;
+mod sockets;
 
-/// Longer paths are cut, so they can only seem to be the same.
-const PATH_BYTES: usize = 512;
-const AT_FDCWD: usize = (-100isize).cast_unsigned();
-const O_CREAT: usize = 0o100;
-const O_DIRECTORY: usize = 0o200_000;
-const EINPROGRESS: isize = -115;
-const AF_UNIX: u8 = 1;
-const AF_INET: u8 = 2;
-const AF_INET6: u8 = 10;
-const SOCK_DGRAM: u32 = 2;
+use crate::state::footprint::{log, need_to_be_alone, pause};
+use calls::Effect;
+use core::sync::atomic::Ordering::SeqCst;
+pub(in crate::scheduler) use files::text_at;
+use files::{Change, Place};
+use relive_trace::fnv;
+use relive_trace::footprint::{FootprintLog, Use, allowed};
 
-static LOG: AtomicPtr<FootprintLog> = AtomicPtr::new(null_mut());
+/// How many pauses a thread waits for another one to log what it has made. After that it needs to be alone.
+const PAUSES_MAX: u32 = 1000;
 
-/// A `struct sockaddr` of any family.
-type Address = [u8; 112];
-
-/// Where a call has its names. The numbers are those of its arguments.
+/// What is left to log once a call has been made.
 #[derive(Clone, Copy)]
-enum Names {
-    /// A path, after the descriptor of its folder if it has one.
-    Path(Option<usize>, usize),
-    /// The same for both ends of a rename.
-    TwoPaths {
-        has_folders: bool,
-    },
-    /// The same if the flags in the next argument write.
-    Opened(Option<usize>, usize),
-    /// The same with the flags in a `struct open_how`.
-    OpenedHow,
-    Descriptor(Use),
-    WatchedPath,
-    Bound,
-    Listening,
-    /// An address, before its length.
-    Peer(usize),
-    SystemVKey,
-    Queue,
-    /// Each user has only 128 by default.
+enum After {
+    /// A file that did not exist a moment ago.
+    Sight(Place),
+    /// The file that the call has made at that place.
+    Entry(Place),
+    /// The same if the result is its descriptor.
+    Opened(Place),
+    Socket(sockets::After),
     Inotify,
 }
 
-fn names_of(number: usize) -> Option<Names> {
-    Some(match number {
-        call::OPEN => Names::Opened(None, 0),
-        call::OPENAT => Names::Opened(Some(0), 1),
-        call::OPENAT2 => Names::OpenedHow,
-        call::CREAT | call::MKDIR | call::RMDIR | call::UNLINK | call::MKNOD | call::TRUNCATE | call::CHMOD => {
-            Names::Path(None, 0)
-        }
-        call::MKDIRAT | call::UNLINKAT | call::MKNODAT | call::FCHMODAT | call::UTIMENSAT => Names::Path(Some(0), 1),
-        call::LINK | call::SYMLINK => Names::Path(None, 1),
-        call::LINKAT => Names::Path(Some(2), 3),
-        call::SYMLINKAT => Names::Path(Some(1), 2),
-        call::RENAME => Names::TwoPaths { has_folders: false },
-        call::RENAMEAT | call::RENAMEAT2 => Names::TwoPaths { has_folders: true },
-        call::FLOCK => Names::Descriptor(Use::Changes),
-        call::GETDENTS64 => Names::Descriptor(Use::Lists),
-        call::INOTIFY_ADD_WATCH => Names::WatchedPath,
-        call::INOTIFY_INIT | call::INOTIFY_INIT1 => Names::Inotify,
-        call::BIND => Names::Bound,
-        call::LISTEN => Names::Listening,
-        call::CONNECT => Names::Peer(1),
-        call::SENDTO => Names::Peer(4),
-        call::SHMGET | call::SEMGET | call::MSGGET => Names::SystemVKey,
-        call::MQ_OPEN => Names::Queue,
-        _ => return None,
-    })
-}
-
-pub(super) fn start(log: &'static FootprintLog) {
-    LOG.store(core::ptr::from_ref(log).cast_mut(), Relaxed);
-}
-
-#[inline]
-fn log() -> Option<&'static FootprintLog> {
-    // SAFETY: the pointer is null, or comes from a static reference.
-    unsafe { LOG.load(Relaxed).as_ref() }
+/// A system call of the program whose effects are not logged yet.
+pub(crate) struct PendingCall {
+    log: &'static FootprintLog,
+    after: After,
 }
 
 /// Whether [`before_call`] must see this system call.
 #[inline]
-pub(crate) fn wants(number: usize) -> bool {
-    log().is_some() && names_of(number).is_some()
+pub(crate) fn wants(number: usize, arguments: &[usize; 6]) -> bool {
+    log().is_some() && calls::effect(number, arguments).is_some()
 }
 
-/// A system call of the program whose names are not logged yet.
-pub(crate) struct PendingCall {
-    log: &'static FootprintLog,
-    names: Names,
-}
-
-/// Returns `None` unless the names of this system call must be logged.
+/// Returns once the run may make this system call.
 #[inline]
-pub(crate) fn before_call(number: usize) -> Option<PendingCall> {
-    let (log, names) = (log()?, names_of(number)?);
-    log.pending_calls.fetch_add(1, SeqCst);
-    Some(PendingCall { log, names })
-}
-
-impl PendingCall {
-    /// Logs the names that the call has used.
-    pub(crate) fn finish(self, number: usize, arguments: &[usize; 6], result: isize) {
-        add_names(self.log, self.names, number, arguments, result);
-        self.log.pending_calls.fetch_sub(1, SeqCst);
-    }
+pub(crate) fn before_call(number: usize, arguments: &[usize; 6]) -> Option<PendingCall> {
+    admit(log()?, number, arguments)
 }
 
 #[inline(never)]
-fn add_names(log: &FootprintLog, names: Names, number: usize, arguments: &[usize; 6], result: isize) {
-    let how = if result < 0 { Use::Tries } else { Use::Changes };
-    let add = |how, folder: Option<usize>, path: usize| {
-        if let Some(path) = text_at(arguments[path], &mut [0; PATH_BYTES]) {
-            add_path(log, how, folder.map_or(AT_FDCWD, |index| arguments[index]), path);
+fn admit(log: &'static FootprintLog, number: usize, arguments: &[usize; 6]) -> Option<PendingCall> {
+    let effect = calls::effect(number, arguments)?;
+    if log.is_full() {
+        need_to_be_alone(&[b"more files than relive can keep track of"]);
+    }
+    let after = prepare(log, effect)?;
+    if after.makes_something() {
+        // The hunt forbids everything before it reads the count, so it knows all that the run has made.
+        log.pending_calls.fetch_add(1, SeqCst);
+        while log.allowed.load(SeqCst) == allowed::NOTHING {
+            log.pending_calls.fetch_sub(1, SeqCst);
+            pause();
+            log.pending_calls.fetch_add(1, SeqCst);
         }
-    };
-    // `O_TMPFILE` includes `O_DIRECTORY`, and makes no name.
-    let writes = |flags: usize| flags & (O_ACCMODE | O_CREAT | O_TRUNC) != 0 && flags & O_DIRECTORY == 0;
-    let (fd, mut flags) = (arguments[0], [0; 8]);
-    match names {
-        Names::Path(folder, path) => add(how, folder, path),
-        Names::TwoPaths { has_folders: false } => (0..2).for_each(|path| add(how, None, path)),
-        Names::TwoPaths { has_folders: true } => (0..2).for_each(|end| add(how, Some(2 * end), 2 * end + 1)),
-        Names::Opened(folder, path) if writes(arguments[path + 1]) => add(how, folder, path),
-        Names::OpenedHow if checked_memory::read(arguments[2], &mut flags) && writes(usize::from_le_bytes(flags)) => {
-            add(how, Some(0), 1);
+    }
+    Some(PendingCall { log, after })
+}
+
+fn prepare(log: &FootprintLog, effect: Effect) -> Option<After> {
+    match effect {
+        Effect::Looks(place) => return (!files::look(log, place)).then_some(After::Sight(place)),
+        Effect::Lists(place) => files::list(log, place),
+        Effect::Changes(place) => files::change(log, place, Change::File),
+        Effect::Removes(place) => files::remove(log, place),
+        Effect::Makes(place) => {
+            files::try_entry(log, place);
+            files::look(log, place);
+            return Some(After::Entry(place));
         }
-        Names::Descriptor(how) => add_path(log, how, fd, b""),
-        Names::WatchedPath => add(Use::Lists, None, 1),
-        Names::Inotify => {
-            log.add(if result < 0 { Use::Tries } else { Use::Gets }, &[b"the limit on inotify instances"]);
+        Effect::WritesOrMakes(place) => return files::write_or_make(log, place).then_some(After::Opened(place)),
+        Effect::Links(from, to) => {
+            files::change(log, from, Change::File);
+            return prepare(log, Effect::Makes(to));
         }
-        Names::Bound | Names::Listening => {
-            if number == call::BIND {
-                add_address(log, how, address_at(arguments[1], arguments[2]));
-            }
-            if result == 0 {
-                add_address(log, Use::Gets, own_address(fd));
-            }
+        Effect::Renames(from, to) => {
+            files::remove(log, from);
+            files::remove(log, to);
+            return Some(After::Entry(to));
         }
-        // To connect a datagram socket sends nothing. Resolvers do it to sort their addresses.
-        Names::Peer(index) if (result >= 0 || result == EINPROGRESS) && arguments[index] != 0 => {
-            if number != call::CONNECT || type_of(fd) != SOCK_DGRAM {
-                add_address(log, Use::Reaches, address_at(arguments[index], arguments[index + 1]));
-            }
-        }
-        Names::SystemVKey if fd as u32 != 0 => {
-            log.add(how, &[b"the System V key ", decimal::digits((fd as u32).into(), &mut [0; _])]);
-        }
-        Names::Queue => _ = text_at(fd, &mut [0; PATH_BYTES]).inspect(|name| log.add(how, &[b"/dev/mqueue/", name])),
-        Names::Opened(..) | Names::OpenedHow | Names::Peer(_) | Names::SystemVKey => {}
+        Effect::Socket(call) => return sockets::prepare(log, call).map(After::Socket),
+        Effect::Inotify => return Some(After::Inotify),
+        Effect::Outside(name) => need_to_be_alone(&[name.as_bytes()]),
+    }
+    None
+}
+
+impl After {
+    fn makes_something(self) -> bool {
+        !matches!(self, Self::Sight(_) | Self::Socket(sockets::After::Connected(_)))
     }
 }
 
-/// The zero-terminated text at `address`.
-pub(in crate::scheduler) fn text_at(address: usize, bytes: &mut [u8; PATH_BYTES]) -> Option<&[u8]> {
-    let in_page = (PAGE - address % PAGE).min(PATH_BYTES);
-    if !checked_memory::read(address, bytes) && !checked_memory::read(address, &mut bytes[..in_page]) {
-        return None;
-    }
-    bytes.split(|&byte| byte == 0).next().filter(|text| !text.is_empty())
-}
-
-fn add_path(log: &FootprintLog, how: Use, folder: usize, path: &[u8]) {
-    let mut bytes = [0; PATH_BYTES];
-    let folder = if path.starts_with(b"/") {
-        Some(&b""[..])
-    } else if folder as u32 == AT_FDCWD as u32 {
-        // SAFETY: the buffer is writable for its length.
-        unsafe { syscall6(call::GETCWD, bytes.as_mut_ptr().expose_provenance(), bytes.len(), 0, 0, 0, 0) };
-        bytes.split(|&byte| byte == 0).next()
-    } else {
-        syscall::path_of(folder as u32, &mut bytes)
-    };
-    folder.inspect(|folder| log.add(how, &[folder, b"/", path]));
-}
-
-fn address_at(address: usize, length: usize) -> Option<Address> {
-    let mut bytes: Address = [0; _];
-    checked_memory::read(address, &mut bytes[..(length as u32 as usize).min(size_of::<Address>())]).then_some(bytes)
-}
-
-fn own_address(fd: usize) -> Option<Address> {
-    let (mut bytes, mut length): (Address, _) = ([0; _], size_of::<Address>() as u32);
-    let [bytes_at, length_at] = [bytes.as_mut_ptr().expose_provenance(), (&raw mut length).expose_provenance()];
-    // SAFETY: both pointers are writable, the first for that length.
-    (unsafe { syscall6(call::GETSOCKNAME, fd, bytes_at, length_at, 0, 0, 0) } == 0).then_some(bytes)
-}
-
-fn type_of(fd: usize) -> u32 {
-    const SOL_SOCKET: usize = 1;
-    const SO_TYPE: usize = 3;
-    let (mut kind, mut length) = (0u32, size_of::<u32>() as u32);
-    let [kind_at, length_at] = [(&raw mut kind).expose_provenance(), (&raw mut length).expose_provenance()];
-    // SAFETY: both pointers are writable, the first for that length.
-    unsafe { syscall6(call::GETSOCKOPT, fd, SOL_SOCKET, SO_TYPE, kind_at, length_at, 0) };
-    kind
-}
-
-/// A port counts for all hosts, because a server that binds to any address is reached under many.
-fn add_address(log: &FootprintLog, how: Use, address: Option<Address>) {
-    let text = |bytes: &[u8]| bytes.iter().position(|&byte| byte == 0).unwrap_or(bytes.len());
-    match address.as_ref().map(|bytes| &bytes[..]) {
-        Some(&[AF_INET | AF_INET6, 0, high, low, ..]) if high | low != 0 => {
-            log.add(how, &[b"port ", decimal::digits(u16::from_be_bytes([high, low]).into(), &mut [0; _])]);
+impl PendingCall {
+    /// Logs what the call has done.
+    #[inline(never)]
+    pub(crate) fn finish(self, result: isize) {
+        const INOTIFY: &[u8] = b"the limit on inotify instances";
+        let Self { log, after } = self;
+        match after {
+            After::Socket(after) => sockets::finish(log, after, result),
+            After::Inotify => log.add(if result < 0 { Use::Tries } else { Use::Gets }, fnv::hash(INOTIFY), &[INOTIFY]),
+            _ if result < 0 => {}
+            After::Sight(place) => _ = files::look(log, place),
+            After::Entry(place) => files::add_entry(log, place),
+            After::Opened(place) => files::add_opened(log, place, result.cast_unsigned()),
         }
-        Some([AF_UNIX, 0, 0, name @ ..]) if name[0] != 0 => log.add(how, &[b"the socket @", &name[..text(name)]]),
-        Some([AF_UNIX, 0, path @ ..]) if path[0] != 0 => add_path(log, how, AT_FDCWD, &path[..text(path)]),
-        _ => {}
+        if after.makes_something() {
+            log.pending_calls.fetch_sub(1, SeqCst);
+        }
     }
+}
+
+/// Whether the log has that, once the other threads of the run have logged what they have just made.
+fn has_soon(log: &FootprintLog, how: Use, key: u64) -> bool {
+    for _ in 0..PAUSES_MAX {
+        if log.pending_calls.load(SeqCst) == 0 || log.has(how, key) {
+            break;
+        }
+        pause();
+    }
+    log.has(how, key)
 }

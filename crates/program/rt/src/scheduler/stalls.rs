@@ -285,7 +285,7 @@ pub(super) fn open() {
     if let Some(pointer) = script::map::<StallFile, _>(&policy::chaos().stalls_path) {
         // SAFETY: the mapping has that size, and is never removed.
         let file = unsafe { &*pointer };
-        super::footprint::start(&file.footprint);
+        crate::state::footprint::start(&file.footprint);
         FILE.store(if file.has_visits.load(Relaxed) == 0 { null_mut() } else { pointer }, Relaxed);
     } else {
         // The runs of a hunt share their translations only if all later mappings have the same addresses.

@@ -69,6 +69,7 @@ fn is_redirected() -> bool {
 /// Writes a line about a process that is not recorded. If the program has redirected its stderr, the launcher repeats
 /// the line.
 pub fn unrecorded(text: fmt::Arguments<'_>) {
+    super::footprint::need_to_be_alone(&[b"whatever a process uses that is not recorded"]);
     line(text);
     if !is_test() && is_redirected() {
         tell_launcher(text);

@@ -162,8 +162,8 @@ fn cargo_builds_its_programs_once_unless_rustdoc_has_tests() {
 #[test(full)]
 fn a_run_that_is_cut_off_leaves_no_process_behind() {
     // The second run ends the hunt, and its background process holds a lock for as long as it lives.
-    let script = r#"$RELIVE hunt -- sh -c 'mkdir first && exit; exec 3>lock; flock 3; sleep 600 &
+    let script = r#": >lock; $RELIVE hunt -- sh -c 'mkdir first && exit; exec 3>lock; flock 3; echo >&3; sleep 600 &
                                            kill $(cut -d" " -f4 /proc/$PPID/stat); wait'
-                    test $? = 143 && test -f lock && flock -w 60 lock true"#;
+                    test $? = 143 && test -s lock && flock -w 60 lock true"#;
     succeeds(&Sandbox::new(), script);
 }

@@ -47,7 +47,9 @@ fn runs_that_share_something_go_one_at_a_time_and_it_is_named() {
 #[test(full)]
 fn a_collision_is_no_finding_and_does_not_hide_one() {
     let sandbox = with_guest(GUEST);
-    let meet = "mkdir work || { touch met; exit 1; }; until test -e met; do sleep 0.05; done; rmdir work";
+    // The third run keeps the folder until the fourth has failed.
+    let meet = "run=$(readlink /proc/$$/fd/1); case $run in */3.stdout) mkdir work; sleep 3600;;
+        */4.stdout) until test -e work; do :; done; mkdir work;; esac";
     let (status, result) = hunt(&sandbox, &format!("-n 6 -j 2 --max-stall 0 sh -c '{meet}'"));
     assert!(
         status == Some(0)
@@ -55,19 +57,17 @@ fn a_collision_is_no_finding_and_does_not_hide_one() {
             && result["shared"].as_str() == sandbox.path("work").to_str(),
         "{result}"
     );
-    let quiet = succeeds(&sandbox, &format!("rm met; $RELIVE hunt -q -n 6 -j 2 --max-stall 0 sh -c '{meet}'")).stderr;
-    assert!(quiet.starts_with("relive: dropped run") && quiet.ends_with("hunt with --jobs 1"), "{quiet}");
+    let quiet = succeeds(&sandbox, &format!("$RELIVE hunt -q -n 6 -j 2 --max-stall 0 sh -c '{meet}'")).stderr;
+    assert!(quiet.starts_with("relive: dropped run") && quiet.ends_with("and alone it passed"), "{quiet}");
     let (status, result) = hunt(&sandbox, "-j 4 sh -c ': >log; sleep 0.1; exit 3'");
     assert!(status == Some(66) && result["failure"]["beside"].is_null(), "{result}");
 }
 
 #[test(full)]
 fn a_rare_failure_beside_harmless_sharing_is_no_success() {
-    // The run that fails waits until another one has opened the file meanwhile.
-    let script = "echo >>log; sleep 0.05; test $(wc -l <log) -lt 12 || ! mkdir once ||
-        { until test $(wc -l <log) -ge 13; do sleep 0.01; done; exit 1; }";
-    let run = shell(&Sandbox::new(), &format!("$RELIVE hunt -n 20 -j 2 --max-stall 0 sh -c '{script}'"));
-    assert!(run.status == Some(125) && run.stderr.contains("the dropped failure may be the program's own"), "{run:?}");
+    let script = "echo >>log; test $(wc -l <log) != 12";
+    let (status, result) = hunt(&Sandbox::new(), &format!("-n 20 -j 2 --max-stall 0 sh -c '{script}'"));
+    assert!(status == Some(66) && result["jobs"] == 1, "{result}");
 }
 
 #[test(full)]
@@ -98,7 +98,7 @@ fn isolated_runs_have_their_own_ports_and_files_and_their_trace_replays() {
 }
 
 #[test(full)]
-fn isolation_that_is_forbidden_or_harmful_is_no_finding() {
+fn isolation_that_is_forbidden_or_may_be_harmful_is_named() {
     needs::NAMESPACES.require();
     let sandbox = with_guest(GUEST);
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -106,9 +106,11 @@ fn isolation_that_is_forbidden_or_harmful_is_no_finding() {
     // These limits hold only in the new user namespace.
     let forbid = "for kind in user net; do echo 0 >/proc/sys/user/max_${kind}_namespaces; done";
     let forbidden = format!("unshare --map-root-user sh -ec '{forbid}; $RELIVE hunt --isolate true'");
-    for (script, reason) in [(client, "passes without --isolate"), (forbidden, "forbids user namespaces")] {
+    for (script, status, reason) in
+        [(client, 66, "can't reach an outside server"), (forbidden, 125, "forbids user namespaces")]
+    {
         let run = shell(&sandbox, &script);
-        assert!(run.status == Some(125) && run.stderr.contains(reason), "{run:?}");
+        assert!(run.status == Some(status) && run.stderr.contains(reason), "{run:?}");
     }
 }
 

@@ -1,11 +1,11 @@
 //! Reads how a recorded run has ended, and whether that says anything about the program.
 
 use super::{Job, Progress};
-use crate::runs::trouble::Finished;
 use crate::{Failure, HuntError, HuntOptions, NoTest};
 use relive_mpi::JobTrace;
 use relive_processes::launch::supervise::Outcome;
 use relive_runners::KnownSigns;
+use relive_store::trouble::Finished;
 use relive_trace::interference;
 use relive_trace::job::{rank_folder, ranks_in};
 use relive_trace::manifest::{self, Chaos, Hang, Manifest, State};

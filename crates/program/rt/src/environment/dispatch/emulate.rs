@@ -67,7 +67,7 @@ unsafe fn record_call(
         let mut mask = signals::Mask::default();
         let given = mask.without_reserved(row, arguments);
         let writing = output::begin(thread, number, arguments);
-        let pending = scheduler::footprint::before_call(number);
+        let pending = scheduler::footprint::before_call(number, arguments);
         let answered = proc_exe::read_link(number, arguments)
             .or_else(|| reserved_fds::emulate(number, &given, program_call::program_syscall));
         if matches!(number, DUP2 | DUP3) && reserved_fds::is_reserved(arguments[1]) {
@@ -82,7 +82,7 @@ unsafe fn record_call(
             });
         jit::hide_tsc_trap(number, arguments, result);
         if let Some(pending) = pending {
-            pending.finish(number, arguments, result);
+            pending.finish(result);
         }
         let change = Change::of(number, arguments, result);
         let check = output::check(number, arguments, result);

@@ -106,7 +106,7 @@ const fn is_plain_command(command: usize) -> bool {
 #[inline]
 pub(crate) fn is_fast_path(number: usize, arguments: &[usize; 6]) -> bool {
     let Some(row) = ROWS.get(number).filter(|row| row.class != Class::Other) else { return false };
-    if reserved_fds::is_probed(number, arguments) || scheduler::footprint::wants(number) {
+    if reserved_fds::is_probed(number, arguments) || scheduler::footprint::wants(number, arguments) {
         return false;
     }
     if row.class == Class::Descriptor {

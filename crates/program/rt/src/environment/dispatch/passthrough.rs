@@ -10,6 +10,7 @@ use crate::environment::output::prints;
 use crate::environment::process::{self, exec, single_replay};
 use crate::environment::seccomp;
 use crate::environment::signals::pending;
+use crate::scheduler::footprint;
 use crate::state::control::{self, Mode, has_environment};
 use crate::state::program_memory::Program;
 use crate::state::thread;
@@ -50,10 +51,16 @@ pub(crate) unsafe fn handle(number: usize, arguments: &[usize; 6]) -> isize {
                 return prints::write(number, arguments, false).unwrap_or_else(|| fake_result(number, arguments));
             }
         }
-        if matches!(number, EXECVE | EXECVEAT) {
-            return exec::execute_unrecorded(number, arguments);
+        let pending = footprint::before_call(number, arguments);
+        let result = if matches!(number, EXECVE | EXECVEAT) {
+            exec::execute_unrecorded(number, arguments)
+        } else {
+            seccomp::request(number, arguments).unwrap_or_else(|| program_call::program_syscall(number, arguments))
+        };
+        if let Some(pending) = pending {
+            pending.finish(result);
         }
-        seccomp::request(number, arguments).unwrap_or_else(|| program_call::program_syscall(number, arguments))
+        result
     }
 }
 

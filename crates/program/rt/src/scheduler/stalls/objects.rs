@@ -69,6 +69,6 @@ fn on_descriptor(kind: Kind, number: usize, fd: u32) -> Option<Effect> {
 /// The path is the first argument, or follows the descriptor of a folder. Its last part names the object.
 fn on_name(kind: Kind, arguments: &[usize; 6]) -> Option<Effect> {
     let is_descriptor = arguments[0] < PAGE || arguments[0] as u32 == AT_FDCWD;
-    let object = program_key(text_at(arguments[usize::from(is_descriptor)], &mut [0; _])?);
+    let object = program_key(text_at(arguments[usize::from(is_descriptor)], &mut [0; 512])?);
     Some(Effect { kind, object, file_type: NAME })
 }

@@ -1,6 +1,6 @@
-//! Recognises a run that says nothing about the program, because relive itself was in trouble or could not record it.
+//! Recognises a run of a hunt that says nothing about the program, because relive itself was in trouble or could not record it.
 
-use relive_store::data_file::Series;
+use crate::data_file::Series;
 use relive_trace::bytes::read_file_header;
 use relive_trace::interference::Kind;
 use relive_trace::layout::{FileHeader, end, stop};
@@ -17,14 +17,16 @@ const NEARLY_FULL_BYTES: u64 = 64 << 20;
 
 /// The finished trace of a run, or of one of its ranks.
 #[derive(Debug)]
-pub(crate) struct Finished {
-    pub(crate) folder: PathBuf,
-    pub(crate) manifest: Manifest,
+pub struct Finished {
+    /// Where it is.
+    pub folder: PathBuf,
+    /// Its manifest.
+    pub manifest: Manifest,
 }
 
 impl Finished {
     /// What the first interference of this kind was.
-    pub(crate) fn interference(&self, kind: Kind) -> Option<String> {
+    pub fn interference(&self, kind: Kind) -> Option<String> {
         self.manifest.interference.iter().find(|it| it.kind == kind).map(|it| it.text.clone())
     }
 
@@ -39,12 +41,12 @@ impl Finished {
     }
 
     /// Whether it lacks a process, or the end of one that did not outlive the first.
-    pub(crate) fn is_partial(&self) -> bool {
+    pub fn is_partial(&self) -> bool {
         self.manifest.lost_processes > 0 || self.stop_reasons().any(|reason| reason != stop::CLOSED)
     }
 
     /// The trouble that relive itself had during a run that has failed, if any.
-    pub(crate) fn own_trouble(&self) -> Option<String> {
+    pub fn own_trouble(&self) -> Option<String> {
         const FULL: &str = "the disk of the trace was full; free some space, or name another folder with -o";
         if let Some(failure) = self.interference(Kind::OwnFailure) {
             return Some(failure);
