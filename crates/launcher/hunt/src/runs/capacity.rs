@@ -122,13 +122,13 @@ impl Capacity {
         }
     }
 
-    pub(crate) fn shares_nothing(&self) -> bool {
-        matches!(self.sharing, Sharing::Nothing(_))
+    pub(crate) fn has_seen_sharing(&self) -> bool {
+        matches!(self.sharing, Sharing::Something(_)) || self.last.needs().is_some()
     }
 
     /// Whether a run that starts now may get company.
     pub(crate) fn needs_guard(&self) -> bool {
-        self.shares_nothing() && self.most() > 1
+        matches!(self.sharing, Sharing::Nothing(_)) && self.most() > 1
     }
 
     /// The most runs at a time.

@@ -63,11 +63,11 @@ impl Recorder<'_> {
         let Some(longest) = self.longest_run else { return options.timeout };
         let time = if found.identity.is_hang() {
             longest * TRIAL_FACTOR
-        } else if self.capacity.shares_nothing() {
-            longest.max(found.elapsed) * TRIAL_FACTOR_WITHOUT_HANG
-        } else {
+        } else if self.capacity.has_seen_sharing() {
             // A trial that is only slow must get to restore the files that it has changed.
             return options.timeout;
+        } else {
+            longest.max(found.elapsed) * TRIAL_FACTOR_WITHOUT_HANG
         };
         options.timeout.min(time * clock_divisor.unwrap_or(1) + TRIAL_MARGIN)
     }
