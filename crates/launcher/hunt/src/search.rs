@@ -154,7 +154,7 @@ impl Hunt<'_> {
         // They would disturb any trial.
         self.finish_jobs()?;
         let found = if found.skips_seconds() { found } else { self.with_load(found, job.beside)? };
-        self.unless_harmless(found, job.interference(Kind::RefusedCall), &job.files)
+        self.unless_harmless(found, job.refusal(), &job.files)
     }
 
     /// Returns `found`, or removes its `files`. `refusal` names a call that relive has refused it.

@@ -1,6 +1,6 @@
 //! `relive hunt --why` for an MPI job: names the match or the completion that decides the failure.
 
-use super::report::PASSING;
+use super::report::{PASSING, allow_for};
 use crate::message;
 use crate::mpi::replay::{JobReplay, JobReplayOptions};
 use crate::timeline::ranks::Ranks;
@@ -9,8 +9,6 @@ use relive_hunt::Catch;
 use relive_hunt::choices::{Decision, decide};
 use relive_hunt::report::Verdict;
 use relive_json::hunt::why::{self, ChoiceKind, Details, MpiCall, Why};
-use relive_mpi::JobTrace;
-use relive_session::replay::Allow;
 use relive_timeline::frame_json;
 use relive_timeline::messages::{Choice, Chosen, Messages};
 use std::fs;
@@ -19,8 +17,7 @@ use std::time::Instant;
 
 fn messages_of(trace: &Path) -> Result<Messages> {
     let folder = fs::canonicalize(trace)?;
-    // If the inputs could not be recorded, a replay is one more of the runs that the user has asked for.
-    let allow = Allow { run_again: !JobTrace::open(&folder)?.has_inputs(), ..Allow::default() };
+    let allow = allow_for(&folder);
     Ranks { job: JobReplay::open(&folder, JobReplayOptions { allow, quiet: true, verbose: false })? }.messages()
 }
 

@@ -169,7 +169,7 @@ pub(super) fn keep_and_report(
     found.trace.clone_from(folder);
     show_output(&found.output, options)?;
     let is_hang = matches!(found.failure, Failure::Deadlock | Failure::Timeout);
-    let replay = || limit.within(|| blocked::report(folder, Allow::default()));
+    let replay = || limit.within(|| blocked::report(folder, allow_for(folder)));
     let replay = || is_hang.then(|| with_spinner("replaying the run that hung", options.quiet, replay)).transpose();
     // Only the description of a timeout depends on that replay, which takes longer than the run.
     let early = (found.failure != Failure::Timeout).then(|| show_failure(&found, None, options));
@@ -224,4 +224,10 @@ pub(super) fn keep_and_report(
     message::say(format_args!("to replay it: {replay}"));
     let (trace, locks) = (folder.to_string_lossy().into_owned(), locks.ok().flatten());
     Ok(json::Failure { run, trace, replay, debug, process, rank, locks, races, why, own_cost })
+}
+
+/// What the hunt's own replays of the trace in `folder` may do. If the inputs of a job could not be recorded, a replay is
+/// one more of the runs that the user has asked for.
+pub(super) fn allow_for(folder: &Path) -> Allow {
+    Allow { run_again: relive_mpi::JobTrace::open(folder).is_ok_and(|job| !job.has_inputs()), ..Allow::default() }
 }

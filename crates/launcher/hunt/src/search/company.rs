@@ -4,7 +4,6 @@ use super::Hunt;
 use crate::experiments::{Stop, Verdict};
 use crate::runs::job::Job;
 use crate::{Failure, Found, Shared};
-use relive_trace::interference::Kind;
 use std::time::Instant;
 
 /// A failure that comes in one of this many runs without company has not needed it.
@@ -36,7 +35,7 @@ impl Hunt<'_> {
         failure: Option<Failure>,
     ) -> Result<Option<Found>, Stop> {
         let found = failure.map(|failure| self.describe(&job, failure));
-        let (files, refusal) = (job.files.clone(), job.interference(Kind::RefusedCall));
+        let (files, refusal) = (job.files.clone(), job.refusal());
         self.jobs.push(job);
         self.finish_jobs()?;
         self.summary.capacity.note(shared);

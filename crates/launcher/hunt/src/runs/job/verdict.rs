@@ -41,6 +41,11 @@ impl Job {
         self.finished().iter().find_map(|finished| finished.interference(kind))
     }
 
+    /// A call that relive has refused. That includes a probe, because only a native run shows whether it has mattered.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        self.interference(interference::Kind::RefusedCall).or_else(|| self.interference(interference::Kind::Probe))
+    }
+
     /// Reads how the program ended from the manifest, because the recorder's exit status may be its own.
     pub(super) fn judge_recording(&mut self, recorder: Outcome) -> Result<Option<Failure>, HuntError> {
         let Some((outcome, chaos)) = self.read_ending() else {
