@@ -9,7 +9,7 @@ use std::process::Command;
 const TOOLS: [&str; 2] = ["mdbook=0.5", "lychee=0.23"];
 
 /// The pages, and the files that they link to. Each keeps its path, so one link works in the repository and on the site.
-const FILES: [&str; 13] = [
+const FILES: [&str; 14] = [
     "README.md",
     "ARCHITECTURE.md",
     "CHANGELOG.md",

@@ -4,7 +4,6 @@
 //! and summarises the result.
 
 pub(crate) mod from_inputs;
-mod kind;
 pub(crate) mod replay;
 
 use crate::exit::{self, ExitWith};

@@ -2,13 +2,12 @@
 //! the real library, through the job's launcher; [`FromInputs`] needs neither.
 
 use super::from_inputs::FromInputs;
-pub(crate) use super::kind::Kind;
-use super::kind::{self, Facts, Refusal};
 use super::{fresh_name, own_command};
 use crate::exit::{self, ExitWith, OWN_FAILURE};
 use crate::{embedded, message, output};
 use anyhow::{Result, bail};
 use relive_mpi::files::UsedFiles;
+use relive_mpi::kind::{self, Facts, Kind, Refusal};
 use relive_mpi::{Board, JobTrace, Launcher, Output, Ran, derived_folder, keep_unfinished};
 use relive_session::replay::{Allow, ReplayError, Replayer};
 use relive_store::event_log::EventLogs;
@@ -63,7 +62,7 @@ impl JobReplay {
     pub(crate) fn open(folder: &Path, how: JobReplayOptions) -> Result<Self> {
         let trace = JobTrace::open(folder)?;
         let folder = folder.display();
-        match kind::decide(Facts::of(&trace, how.allow), how.allow.run_again) {
+        match kind::decide(Facts::of(&trace, how.allow.rebuilt), how.allow.run_again) {
             Ok(kind) => Ok(Self { trace, how, kind, is_announced: Cell::new(false) }),
             Err(Refusal::Rebuilt) => bail!(
                 "replay {folder}: a rebuilt job runs only on the real MPI library, and so writes its files again; add \

@@ -1,13 +1,14 @@
 //! The three kinds of trace that have a timeline: a program, an MPI job, and the library level.
 
 use crate::exit::{ExitWith, OWN_FAILURE};
-use crate::mpi::replay::{JobReplay, JobReplayOptions, Kind as ReplayKind, Product};
+use crate::mpi::replay::{JobReplay, JobReplayOptions, Product};
 use crate::progress::ReplayBar;
 use crate::{detector, embedded, message, mpi, output};
 use anyhow::{Result, bail};
 use relive_analyses::timeline::{collect_events, logged_replay};
 use relive_dump::describe;
 use relive_library_session::{LibraryTrace, Replay, Verdict};
+use relive_mpi::kind::Kind as ReplayKind;
 use relive_session::replay::{Allow, Ending, ReplayError, Replayer};
 use relive_store::event_log::EventLogs;
 use relive_tape::header::{self, Kind};

@@ -13,6 +13,7 @@ mod board;
 mod error;
 pub mod files;
 mod keeper;
+pub mod kind;
 mod launcher;
 mod member;
 mod nested;

@@ -80,6 +80,12 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
         ));
         return;
     }
+    advise_last(replayer, report, options);
+}
+
+/// Prints the last lines of a report.
+fn advise_last(replayer: &Replayer, report: &Report, options: &ReplayArgs) {
+    let manifest = &replayer.recording().manifest;
     let may_intercept = replayer.recording().first_at_syscall_level().is_none() && manifest.mpi.is_none();
     if report.remedy == Remedy::Report && may_intercept {
         let command = record_command(manifest, &["--level", "syscall"]);

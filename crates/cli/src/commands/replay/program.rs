@@ -33,23 +33,8 @@ pub(super) fn of_folder(folder: &Path, options: &ReplayArgs) -> Result<u8> {
 /// Like [`of_folder`], but also returns whether the replay matched the recording.
 pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u8, bool)> {
     let replayer = Replayer::open(folder, &embedded::runtime()?, options.allow())?;
-    let manifest = &replayer.recording().manifest;
-    if let Some(rank) = manifest.mpi.as_ref()
-        && !manifest.environment_recorded
-    {
-        let folder = folder.display();
-        bail!("replay {folder}: it is one rank of an MPI job; name the job's folder and add --rank {}", rank.rank);
-    }
-    if options.ptrace
-        && let Some(number) = replayer.recording().first_at_syscall_level()
-    {
-        bail!(
-            "debug {}: process {number} ran at the syscall level, and cannot run natively; leave out --ptrace",
-            folder.display()
-        );
-    }
-    replayer.check_consent()?;
-    let has_inputs = manifest.environment_recorded;
+    check(&replayer, options)?;
+    let has_inputs = replayer.recording().manifest.environment_recorded;
     report_unused_solution(&replayer, options);
     let replayer = if options.ptrace { replayer.without_schedules() } else { replayer };
     // A race is named by the numbers of its events.
@@ -102,6 +87,26 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
         }
         Some(count) => repeat(&replayer, options, count),
     }
+}
+
+/// Refuses options that do not fit the trace.
+fn check(replayer: &Replayer, options: &ReplayArgs) -> Result<()> {
+    let (folder, manifest) = (replayer.folder(), &replayer.recording().manifest);
+    if let Some(rank) = manifest.mpi.as_ref()
+        && !manifest.environment_recorded
+    {
+        let folder = folder.display();
+        bail!("replay {folder}: it is one rank of an MPI job; name the job's folder and add --rank {}", rank.rank);
+    }
+    if options.ptrace
+        && let Some(number) = replayer.recording().first_at_syscall_level()
+    {
+        bail!(
+            "debug {}: process {number} ran at the syscall level, and cannot run natively; leave out --ptrace",
+            folder.display()
+        );
+    }
+    Ok(replayer.check_consent()?)
 }
 
 /// Replays a rank beside the others of its job, and leaves the report to the caller.

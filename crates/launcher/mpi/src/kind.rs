@@ -1,11 +1,10 @@
 //! Decides how a job is replayed. Nothing else does, and no replay falls back to another kind.
 
-use relive_mpi::{JobTrace, Obstacle};
-use relive_session::replay::Allow;
+use crate::{JobTrace, Obstacle};
 
 /// How a job is replayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// From the recorded inputs, without any effect outside.
     FromInputs,
     /// On the real MPI library, with real files and sockets.
@@ -16,15 +15,16 @@ pub(crate) enum Kind {
 
 /// Why the flags do not fit the trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub enum Refusal {
     /// Another build is not bound to the recorded inputs.
     Rebuilt,
+    /// The trace does not allow a real run.
     CannotRunAgain(Obstacle),
 }
 
 /// What the decision depends on, besides the flags.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Facts {
+pub struct Facts {
     has_inputs: bool,
     /// What keeps a trace with inputs from a replay on the library.
     obstacle: Option<Obstacle>,
@@ -33,13 +33,18 @@ pub(super) struct Facts {
 }
 
 impl Facts {
-    pub(super) fn of(trace: &JobTrace, allow: Allow) -> Self {
-        let is_rebuilt = allow.rebuilt && !trace.has_same_programs();
+    /// `allows_rebuilt` stands for `--allow-rebuilt`.
+    pub fn of(trace: &JobTrace, allows_rebuilt: bool) -> Self {
+        let is_rebuilt = allows_rebuilt && !trace.has_same_programs();
         Self { has_inputs: trace.has_inputs(), obstacle: trace.obstacle_to_running_again(), is_rebuilt }
     }
 }
 
-pub(super) fn decide(facts: Facts, run_again: bool) -> Result<Kind, Refusal> {
+/// The kind of replay, with or without `--run-again`.
+///
+/// # Errors
+/// If the flags do not fit the trace.
+pub fn decide(facts: Facts, run_again: bool) -> Result<Kind, Refusal> {
     match (facts.has_inputs, run_again, facts.obstacle) {
         (false, false, _) => Ok(Kind::NotAllowed),
         (false, true, _) | (true, true, None) => Ok(Kind::OnLibrary),
