@@ -7,6 +7,9 @@ use relive_timeline::printable;
 use std::fmt::Display;
 use std::io::Write;
 
+/// Said before a replay without inputs, even with `--quiet`.
+pub(crate) const RUNS_AGAIN: &str = "the trace has no inputs, so the program runs again, on real files and sockets";
+
 /// Prints one `relive: …` line, with its control characters escaped. Write errors, such as a closed stderr, are ignored.
 pub(crate) fn say(line: impl Display) {
     let line = printable(line.to_string());
@@ -41,6 +44,3 @@ mod tests {
         assert_eq!(flatten("cannot open x:\n  no such file\r\n"), "cannot open x:; no such file");
     }
 }
-
-/// Said before a replay without inputs, even with `--quiet`.
-pub(crate) const RUNS_AGAIN: &str = "the trace has no inputs, so the program runs again, on real files and sockets";

@@ -373,7 +373,9 @@ impl Replayer {
         // Without recorded inputs, a process really switches to another user during a replay too.
         let _fd_server = FdServer::start(&shared, Series::Derived, policy.folder(&self.folder), &self.runtime);
         let printed = self.printed()?;
-        printed.iter().for_each(|printed| printed.share(&shared.control().output_copies));
+        if let Some(printed) = &printed {
+            printed.share(&shared.control().output_copies);
+        }
         let mut child = self.start(&shared, &blocked, output.is_some())?;
         self.progress.set(Some(Arc::clone(&shared)));
         let stdout = child.stdout.take();

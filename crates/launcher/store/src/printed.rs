@@ -164,7 +164,7 @@ impl Printed {
             let varying = self.varying(index, FORMAT_VERSION)?;
             let mut words: Vec<u32> = lines(&text).flat_map(|line| varying.hashes(line)).collect();
             words.push(checksum(&words));
-            let mut file = NamedTempFile::new_in(path.parent().expect("the file is in a folder"))?;
+            let mut file = NamedTempFile::new_in(path.with_file_name(""))?;
             file.write_all(&words.into_iter().flat_map(u32::to_le_bytes).collect::<Vec<u8>>())?;
             file.persist(path)?;
         }

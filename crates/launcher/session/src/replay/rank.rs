@@ -80,7 +80,9 @@ impl Replayer {
         configure(&shared, options, is_discarded);
         mpi::processors::install(&self.recording.manifest, &shared.control().rank.processors);
         let printed = if self.checks_output() { mpi::printed_by_rank(&self.folder)? } else { None };
-        printed.iter().for_each(|printed| printed.share(&shared.control().output_copies));
+        if let Some(printed) = &printed {
+            printed.share(&shared.control().output_copies);
+        }
         let service = Service::start(Arc::clone(&shared), folder.clone(), series, None)?;
         let control = shared.path();
         let start = derived.as_ref().and_then(|manifest| manifest.start.as_ref());
