@@ -6,7 +6,7 @@ use super::{fresh_name, own_command};
 use crate::exit::{self, ExitWith, OWN_FAILURE};
 use crate::{embedded, message, output};
 use anyhow::{Result, bail};
-use relive_mpi::files::UsedFiles;
+use relive_mpi::files::{Change, UsedFiles};
 use relive_mpi::kind::{self, Facts, Kind, Refusal};
 use relive_mpi::{Board, JobTrace, Launcher, Output, Ran, derived_folder, keep_unfinished};
 use relive_session::replay::{Allow, ReplayError, Replayer};
@@ -162,6 +162,25 @@ impl JobReplay {
         }
     }
 
+    /// Refuses a real run of a default trace if a file that the job only reads has changed. The job might then write other
+    /// results, and other files than those that [`Self::announce`] names.
+    pub(crate) fn check_inputs(&self) -> Result<()> {
+        if !self.trace.has_inputs() || self.how.allow.other_data || self.how.allow.rebuilt {
+            return Ok(());
+        }
+        let changed = UsedFiles::of(&self.trace, None).changed();
+        let Some(input) = changed.iter().find(|file| !file.is_output && file.change != Change::Created) else {
+            return Ok(());
+        };
+        let what = if input.change == Change::Removed { "is missing" } else { "has another size or modification time" };
+        bail!(
+            "run the job of {} again: its input {} {what}, so it might write other results or files; restore that, or \
+             add --allow-other-data",
+            self.trace.folder().display(),
+            output::word(input.path.as_os_str())
+        )
+    }
+
     /// Says once that the job runs for real, and names the files that it may replace. `--quiet` does not hide that.
     pub(crate) fn announce(&self) {
         if self.is_announced.replace(true) {
@@ -191,6 +210,7 @@ impl JobReplay {
         for rank in 0..trace.size() {
             Replayer::open_order(&trace.rank_folder(rank)?, &embedded::runtime()?, how.allow)?;
         }
+        self.check_inputs()?;
         self.announce();
         let board = Board::named(trace, &fresh_name(), &embedded::cache_folder()?);
         let mut command = own_command("replay")?;

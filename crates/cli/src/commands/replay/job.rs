@@ -39,6 +39,10 @@ pub(super) fn run(folder: &Path, options: &ReplayArgs) -> Result<u8> {
             job.trace.check_size(&member)?;
             options.rank.iter().try_for_each(|&rank| job.trace.rank_folder(rank).map(drop))?;
             job.check_consent()?;
+            // With `--board`, the outer relive has checked them. The other ranks wait for rank 0 in `MPI_Init`.
+            if job.kind == Kind::OnLibrary && options.board.is_none() && member.rank == 0 {
+                job.check_inputs()?;
+            }
             Ok(job)
         });
         return under_launcher(&reported_once(&member, opened, || false)?, &member, options);
@@ -296,6 +300,9 @@ fn on_library(job: &JobReplay, member: &Member, board: &Board, options: &ReplayA
 fn advise_inputs(trace: &JobTrace) {
     if trace.has_inputs() {
         let folder = output::word(trace.folder().as_os_str());
+        message::say(
+            "--run-again does not use the recorded inputs: the job's files and standard input must be as they were",
+        );
         message::say(format_args!("to replay the recorded program and inputs, without files: relive replay {folder}"));
     }
 }

@@ -79,7 +79,7 @@ fn of_why_and_core() {
 fn of_log() {
     let site = built("demo/tally.c");
     site.run("relive record -q -o T ./guest").expect_code(0);
-    let at = format!("--at tally.c:{},total", line_of("demo/tally.c", "printf"));
+    let at = format!("--line tally.c:{},total", line_of("demo/tally.c", "printf"));
     conforms(&site, "log", &format!("log T --stack {at} --calls worker --printed calls"), 0);
     assert_eq!(conforms(&site, "log", "log T --writes total --last 2", 0)["kind"], "write");
 }

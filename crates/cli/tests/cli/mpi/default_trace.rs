@@ -146,6 +146,11 @@ fn only_run_again_brings_the_outputs_back_and_it_names_them_first() {
         assert!(said.len() == 2 && said[0].contains(ON_LIBRARY) && said[1].ends_with("/work/output"), "{said:?}");
         assert_eq!(site.run("cat work/output; wc -c < work/parallel").text(), "40\n8\n");
     }
+    for replay in ["relive replay --run-again T", "$MPIRUN -n 2 relive replay --run-again T"] {
+        let refused = site.run(&format!("echo 300 > work/input; echo mine > work/output; {replay}"));
+        expect_message(&refused.expect_code(TOOL_FAILED), &["/work/input has another size", "restore"]);
+        assert_eq!(site.run("cat work/output").text(), "mine\n");
+    }
     assert_eq!(site.run("rm -r work; relive replay T").expect_code(0).text(), "sum 40\n");
     expect_message(&site.run("relive replay --run-again T").expect_code(TOOL_FAILED), &["folder no longer exists"]);
 }

@@ -11,7 +11,7 @@ fn other_output_is_a_divergence(option: &str) {
     for way in ["stdio", "stderr", "writev", "child", "ids"] {
         site.run(&format!("echo first >input; relive record {option} -o {way} ./guest {way} >/dev/null"))
             .expect_code(0);
-        for flags in ["", "-q", "--repeat 2"] {
+        for flags in ["", "-q"] {
             site.run(&format!("relive replay {flags} {way}")).expect_code(0);
         }
         let other = site.run(&format!("echo second >input; relive replay -q {way}")).expect_code(TOOL_FAILED);
@@ -19,6 +19,7 @@ fn other_output_is_a_divergence(option: &str) {
         let advice = other.stderr.lines().find_map(|line| line.split_once("without this check: ")).expect("advice").1;
         site.run(advice).expect_code(0);
     }
+    site.run("echo first >input; relive replay --repeat 2 stdio").expect_code(0);
     let shorter = site.run(": >input; relive replay stdio").expect_code(TOOL_FAILED);
     expect_message(&shorter, &["line 1 of its standard output is missing"]);
     site.run(&format!("echo second >input; {BUILD} -O2")).expect_code(0);

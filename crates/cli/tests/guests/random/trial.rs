@@ -90,17 +90,21 @@ pub(crate) fn record(program: &Program, text: &str, level: Level) -> Result<Reco
     }
 }
 
-/// Records a program and replays it twice: in timestamp order, which derives an order, and then in the derived order.
+/// Records a program and replays it twice. With inputs, the first replay derives an order, and the second follows it.
 pub(crate) fn check(program: &Program, text: &str, level: Level) -> Result<(), String> {
     let recording = record(program, text, level)?;
-    for rule in ["in timestamp order", "in derived order"] {
+    for number in 1..=2 {
         let replayed = recording.replay(&[]);
-        // Any message from relive means that something went wrong, even if a retry succeeded.
-        let said = replayed.stderr.contains("relive: ").then(|| replayed.stderr.clone());
+        // Any other message from relive means that something went wrong, even if a retry succeeded.
+        let said = replayed
+            .stderr
+            .replace(relive_testing::RUNS_AGAIN, "")
+            .contains("relive: ")
+            .then(|| replayed.stderr.clone());
         if let Err(cause) = compare_runs(&recording.ended, &replayed).and(said.map_or(Ok(()), Err)) {
             let kept = std::env::var_os("RELIVE_TEST_KEEP").map(|_| recording.keep());
             let kept = kept.map_or(String::new(), |trace| format!("\ntrace kept in {}", trace.display()));
-            return Err(format!("replay {rule}: {cause}{kept}"));
+            return Err(format!("replay {number}: {cause}{kept}"));
         }
     }
     Ok(())

@@ -145,15 +145,8 @@ impl<'a> Trial<'a> {
         if matches!(self.mode, Mode::Serial | Mode::Syscall | Mode::Chaos) {
             check::never_diverged(replayed)?;
         }
-        if !replayed.stderr.contains(RETRY) {
-            return case.as_recorded(recording, replayed).map(|()| Verdict::Passed);
-        }
-        let mut retry = replayed.clone();
-        if self.mode == Mode::Replay {
-            // Without recorded inputs, the output of the first attempt precedes that of the retry.
-            retry.stdout.drain(..replayed.stdout.len().saturating_sub(recording.ended.stdout.len()));
-        }
-        case.as_recorded(recording, &retry).map(|()| Verdict::Retried)
+        let verdict = if replayed.stderr.contains(RETRY) { Verdict::Retried } else { Verdict::Passed };
+        case.as_recorded(recording, replayed).map(|()| verdict)
     }
 
     fn may_diverge(&self) -> bool {
