@@ -9,7 +9,7 @@ use relive_testing::runner::{Test, Tier, skip};
 use relive_testing::site::{LIMIT, Site, expect_message};
 use relive_testing::timed::Ended;
 use relive_testing::{REPOSITORY, needs};
-use relive_trace::derived::DerivedOrder;
+use relive_trace::derived::{DerivedOrder, FAILED_LOOKUP};
 use relive_trace::recording::Recording;
 
 const RELEASES: &str = include_str!("../../../../xtask/releases.txt");
@@ -159,6 +159,11 @@ fn a_stored_trace_with_a_failed_lookup_in_its_heap_replays() {
         let recording = Recording::open(&site.path(trace)).unwrap();
         assert_eq!(DerivedOrder::keeps_failed_lookup(&site.path(trace), &recording), Some(true), "{trace}");
     }
+    // A read-only trace cannot keep that answer.
+    needs::NAMESPACES.require();
+    site.run(&format!("rm serial/{FAILED_LOOKUP}")).expect_code(0);
+    let core = "mount --bind -o ro serial serial && relive core serial -o core";
+    site.run(&format!("unshare --map-root-user --mount sh -c '{core}'")).expect_code(0);
 }
 
 /// Unpacks what `guests/released/store_job.sh` has stored, and returns the job's output.

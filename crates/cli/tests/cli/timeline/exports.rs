@@ -109,7 +109,7 @@ fn a_replay_that_diverges_gives_a_partial_timeline() {
         &std::fs::read_to_string(site.path("T.csv")).unwrap(),
         &["Partial: the replay diverged", "lock queue.lock"],
     );
-    let report = json(&site, "relive locks --json T", 125);
+    let report = json(&site, "relive locks --run-again --json T", 125);
     assert_eq!((&report["is_cut_short"], &report["blocked"]), (&json!(true), &json!([])));
     assert!(!site.path("T/timeline").exists());
 }

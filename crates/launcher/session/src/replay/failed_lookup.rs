@@ -7,9 +7,25 @@
 use super::{Ending, Policy, ReplayError, Replayed, Replayer};
 use relive_trace::control::flag;
 use relive_trace::derived::DerivedOrder;
+use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::sync::{Mutex, PoisonError};
+
+/// What this command has found out, by the digest of the recording. A read-only trace cannot keep it, and a command opens
+/// its trace several times.
+static FOUND: Mutex<BTreeMap<u128, bool>> = Mutex::new(BTreeMap::new());
 
 impl Replayer {
+    fn known_failed_lookup(&self) -> Option<bool> {
+        DerivedOrder::keeps_failed_lookup(&self.folder, &self.recording)
+            .or_else(|| FOUND.lock().unwrap_or_else(PoisonError::into_inner).get(&self.recording.digest()).copied())
+    }
+
+    fn note_failed_lookup(&self, is_kept: bool) {
+        FOUND.lock().unwrap_or_else(PoisonError::into_inner).insert(self.recording.digest(), is_kept);
+        DerivedOrder::note_failed_lookup(&self.folder, &self.recording, is_kept);
+    }
+
     fn may_keep_failed_lookup(&self) -> bool {
         let manifest = &self.recording.manifest;
         // An MPI library loads libgcc_s, and the lookup then succeeds.
@@ -19,7 +35,7 @@ impl Replayer {
 
     /// Whether an earlier replay has matched the recording only with that error in the heap.
     pub(super) fn keeps_failed_lookup(&self) -> bool {
-        self.may_keep_failed_lookup() && DerivedOrder::keeps_failed_lookup(&self.folder, &self.recording) == Some(true)
+        self.may_keep_failed_lookup() && self.known_failed_lookup() == Some(true)
     }
 
     /// Finds out by silent replays whether the trace needs that error, unless that is known. An analysis or a debugger
@@ -28,8 +44,7 @@ impl Replayer {
     /// # Errors
     /// As [`Replayer::run`].
     pub fn probe_failed_lookup(&self) -> Result<Option<i32>, ReplayError> {
-        if !self.may_keep_failed_lookup() || DerivedOrder::keeps_failed_lookup(&self.folder, &self.recording).is_some()
-        {
+        if !self.may_keep_failed_lookup() || self.known_failed_lookup().is_some() {
             return Ok(None);
         }
         let plain = Self::open(&self.folder, &self.runtime, self.allow)?.silent();
@@ -43,7 +58,7 @@ impl Replayer {
             return Ok(Some(signal));
         }
         if !self.keeps_failed_lookup() {
-            DerivedOrder::note_failed_lookup(&self.folder, &self.recording, false);
+            self.note_failed_lookup(false);
         }
         Ok(None)
     }
@@ -66,7 +81,7 @@ impl Replayer {
         let replayed = other.retry(before, output)?;
         if replayed.as_ref().is_some_and(Replayed::has_matched) {
             log::debug!("only a replay that keeps the failed lookup matched the recording, so later ones keep it");
-            DerivedOrder::note_failed_lookup(&self.folder, &self.recording, true);
+            self.note_failed_lookup(true);
         }
         Ok(replayed)
     }
