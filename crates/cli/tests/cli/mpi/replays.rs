@@ -135,8 +135,9 @@ fn numpy_with_its_threads_is_loaded_after_mpi_init() {
         let recorded = site.run(&format!("relive record {options} -o {trace} -- {job}")).expect_code(0).text();
         assert_eq!(site.run(&format!("relive replay {trace}")).expect_code(0).text(), recorded, "{options}");
     }
-    // The default trace does not promise a replay from its inputs. Whichever command comes first finds that out.
-    for replay in ["relive replay T", "relive replay --rank 0 T", "relive replay --rank 0,1,2 T"] {
+    // The default trace does not promise a replay from its inputs, but it replays on the library.
+    for ranks in ["", "--rank 0", "--rank 0,1,2"] {
+        let replay = &format!("relive replay --run-again {ranks} T");
         let recorded = site.run(&format!("rm -rf T; relive record -o T -- {job}")).expect_code(0);
         expect_message(&recorded, &["the threads of OpenBLAS run in parallel", "--level serial"]);
         assert_eq!(site.run(replay).expect_code(0).text(), recorded.text(), "{replay}");

@@ -159,7 +159,7 @@ pub fn decide(
 ) -> Result<(Decision, Option<PassingJob>), HuntError> {
     let (blocked, folder) = (BlockedSignals::new()?, catch.options.scratch.join("choices"));
     let mut trials: Trials<'_> = catch.trials(deadline, &blocked);
-    let (choices, mut passing) = (in_order(messages), None);
+    let (choices, mut passing, mut has_passed) = (in_order(messages), None, false);
     let twin =
         |others: &HashMap<_, Choice>, it: &Choice| others.get(&(messages.calls[it.call].rank, it.chosen)).copied();
     let searched = search(choices.len(), |given| {
@@ -167,6 +167,7 @@ pub fn decide(
         let plan = Plan { choices: Some(folder.clone().into()), ..Plan::default() };
         let seed = job_seed_with_buffering(catch.found.chaos.seed, trials.count + 1);
         let trial = trials.run(&Experiment { seed, plan, ..Experiment::default() })?;
+        has_passed |= trial.verdict == Verdict::Passes;
         let calls = (trial.verdict == Verdict::Passes).then(|| read(&trial.files.paths().trace())).flatten();
         let Some(calls) = calls else {
             return Ok(if trial.verdict == Verdict::Fails { Trial::Fails } else { Trial::FailsDifferently });
@@ -185,8 +186,9 @@ pub fn decide(
             other.map_or(Decision::DoesNotRepeat, |other| Decision::Choice(choices[index], other))
         }
         Ok(Searched::NoChoice) => Decision::NoChoice,
-        Ok(Searched::AlwaysFails) => Decision::AlwaysFails,
-        Ok(Searched::DoesNotRepeat) => Decision::DoesNotRepeat,
+        // A trial that has passed counts only if its replay has shown its choices.
+        Ok(Searched::AlwaysFails) if !has_passed => Decision::AlwaysFails,
+        Ok(Searched::AlwaysFails | Searched::DoesNotRepeat) => Decision::DoesNotRepeat,
         Err(Stop::OutOfTime) => Decision::OutOfTime,
         Err(Stop::Interrupted(_)) => Decision::Interrupted,
         Err(Stop::Error(error)) => return Err(error),
