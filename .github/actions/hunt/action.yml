@@ -23,9 +23,9 @@ inputs:
   cpu:
     description: The level of the processors on which the trace must replay. Leave it empty for the runner's own.
     default: x86-64-v3
-  redact:
-    description: Patterns of the environment variables whose values stay out of the trace.
-    default: "*TOKEN* *SECRET* *PASSWORD* *KEY*"
+  keep:
+    description: Names or patterns for `relive pack --keep`, separated by blanks. These variables and files are uploaded as they are.
+    default: ""
   name:
     description: The name of the artifact, to which the shard is appended. If that is taken, the artifact gets a unique name.
     default: relive-hunt
@@ -52,7 +52,7 @@ runs:
         RELIVE_HUNT_SEED: ${{ inputs.seed }}
         RELIVE_HUNT_SHARD: ${{ inputs.shard }}
         RELIVE_HUNT_CPU: ${{ inputs.cpu }}
-        RELIVE_HUNT_REDACT: ${{ inputs.redact }}
+        RELIVE_HUNT_KEEP: ${{ inputs.keep }}
     - id: cancelled
       # A suite that hangs until the job's time limit leaves the trace of the test that hangs.
       if: cancelled() && inputs.mode == 'keep-failed'

@@ -8,14 +8,14 @@ if [[ ! $command =~ [^[:space:]] ]]; then
     exit 125
 fi
 work=$(mktemp -d "$RUNNER_TEMP/relive.XXXXXX")
-mkdir "$work/results" "$work/traces" "$work/bin"
+mkdir "$work/results" "$work/traces" "$work/numbered" "$work/bin"
+echo "${RELIVE_HUNT_KEEP:-}" >"$work/keep"
 # If the job is cancelled, as at its time limit, a later step finds the traces through this link.
 ln -sfn "$work" "$RUNNER_TEMP/relive-unpacked"
 
 words=("$(command -v relive)" record --keep-failed)
 if [ -n "$RELIVE_HUNT_CPU" ]; then words+=(--cpu "$RELIVE_HUNT_CPU"); fi
 set -f
-for pattern in $RELIVE_HUNT_REDACT; do words+=(--redact-env "$pattern"); done
 # The workflow's author writes the options, with the quoting of a shell.
 eval "words+=($RELIVE_HUNT_OPTIONS"$'\n)'
 set +f

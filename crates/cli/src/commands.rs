@@ -22,6 +22,7 @@ mod replay;
 mod rm;
 mod run;
 mod save;
+mod scrub;
 mod stats;
 mod trim;
 mod unpack;
@@ -83,8 +84,10 @@ pub(crate) enum Command {
     Save(save::SaveArgs),
     /// Make a short trace from the end of a long one
     Trim(trim::TrimArgs),
-    /// Pack a trace and the programs it needs into one file
+    /// Pack a trace and the programs it needs into one file, without its secrets
     Pack(pack::PackArgs),
+    /// Blank the secrets in a report
+    Scrub(scrub::ScrubArgs),
     /// Extract a packed trace into a folder
     Unpack(unpack::UnpackArgs),
     /// List the processes of a recording, with their arguments and how they ended
@@ -123,6 +126,7 @@ impl Command {
                 | Self::Export(_)
                 | Self::Run(_)
                 | Self::Trim(_)
+                | Self::Pack(_)
         )
     }
 
@@ -155,6 +159,7 @@ impl Command {
             Self::Save(options) => save::run(&options),
             Self::Trim(options) => trim::run(&options),
             Self::Pack(options) => pack::run(&options),
+            Self::Scrub(options) => scrub::run(&options),
             Self::Unpack(options) => unpack::run(&options),
             Self::Ps(options) => ps::run(&options),
             Self::Ls(options) => ls::run(&options),
@@ -176,7 +181,7 @@ mod tests {
         for command in definition().get_subcommands().filter(|command| !command.is_hide_set()) {
             let help = command.get_after_help().unwrap().to_string();
             let example = help.lines().last().unwrap().strip_prefix("Example: ").unwrap();
-            let words = example.split(' ').take_while(|word| !["|", ">"].contains(word));
+            let words = example.split(' ').take_while(|word| !["|", ">", "<"].contains(word));
             assert_eq!(definition().try_get_matches_from(words).unwrap().subcommand_name(), Some(command.get_name()));
         }
     }

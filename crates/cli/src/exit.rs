@@ -29,6 +29,14 @@ pub(crate) fn of_signal(signal: i32) -> u8 {
     (128 + signal) as u8
 }
 
+/// Gives an interrupted `pack` or `scrub` the exit status of its signal.
+pub(crate) fn of_scrubbing(error: relive_scrub::Error) -> Error {
+    match error {
+        relive_scrub::Error::Interrupted(signal) => ExitWith { code: of_signal(signal), message: String::new() }.into(),
+        error => error.into(),
+    }
+}
+
 /// Gives `error` the exit status that a shell would use.
 pub(crate) fn with_exit_code(error: ProgramError) -> Error {
     let code = match &error {

@@ -1,6 +1,8 @@
 //! The flags and value parsers that several commands have.
 
 use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use relive_processes::redact::Pattern;
 use relive_session::replay::Allow;
 use std::time::Duration;
 
@@ -25,6 +27,15 @@ impl Permissions {
     pub(crate) fn allow(self, processor: bool) -> Allow {
         Allow { rebuilt: false, processor, other_data: self.other_data, run_again: self.run_again }
     }
+}
+
+/// The option of the commands that blank secrets.
+#[derive(Debug, Args)]
+pub(crate) struct Released {
+    /// Do not blank the variable or file with this name, or the credentials in `arguments` or `input`; may be a pattern
+    /// such as 'APP_*', and may be repeated
+    #[arg(long, value_name = "NAME", value_parser = OsStringValueParser::new().try_map(Pattern::new))]
+    pub(crate) keep: Vec<Pattern>,
 }
 
 /// The smallest value of `--max-size`. A smaller trace would hold almost nothing.

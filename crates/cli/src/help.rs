@@ -36,6 +36,7 @@ const COMMANDS: [(&str, &[&str]); 4] = [
             "ls",
             "rm server-1",
             "pack crash -o crash.relive",
+            "scrub crash < report.txt",
             "unpack crash.relive",
             "save flight -o now",
             "trim long --keep-last 10s -o short",

@@ -11,13 +11,10 @@ use relive_mpi::JobTrace;
 use relive_session::replay::{Allow, Replayer};
 use relive_store::Store;
 use relive_store::ring::Ring;
-use relive_store::unpack::{PackedTrace, is_packed};
+use relive_store::unpack::{PackedTrace, UNPACKED, is_packed};
 use relive_trace::job;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// The subfolder of the cache for unpacked traces.
-const UNPACKED: &str = "unpacked";
 
 /// Resolves a TRACE argument to a folder; `None` means the latest trace. A packed trace is unpacked into the cache.
 pub(crate) fn find(named: Option<&Path>) -> Result<PathBuf> {

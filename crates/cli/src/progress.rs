@@ -52,6 +52,12 @@ impl ReplayBar {
     }
 }
 
+/// Shows the replay with this `number` of a search for secrets.
+pub(crate) fn watch_replays(replayer: &Replayer, number: u32) -> Box<dyn std::any::Any> {
+    let shown = ReplayBar::of(replayer, "", false);
+    Box::new(shown.inspect(|shown| shown.bar.set_prefix(format!("looking for secrets, replay {number} "))))
+}
+
 impl Drop for ReplayBar {
     fn drop(&mut self) {
         if let Some((sender, drawer)) = self.drawer.take() {

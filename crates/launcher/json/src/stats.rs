@@ -3,6 +3,9 @@
 pub mod job;
 pub mod library;
 
+mod gather;
+
+pub use gather::gather;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;

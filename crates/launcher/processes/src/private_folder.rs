@@ -33,7 +33,16 @@ pub(crate) fn admit_owner(path: &Path, mode: u32) -> io::Result<()> {
 /// # Errors
 /// If the folder cannot be created.
 pub fn temporary(prefix: &str) -> io::Result<TempDir> {
-    let folder = tempfile::Builder::new().prefix(prefix).permissions(Permissions::from_mode(MODE)).tempdir()?;
+    temporary_in(&tempfile::env::temp_dir(), prefix)
+}
+
+/// Like [`temporary`], in the folder `parent`.
+///
+/// # Errors
+/// If the folder cannot be created.
+pub fn temporary_in(parent: &Path, prefix: &str) -> io::Result<TempDir> {
+    let folder =
+        tempfile::Builder::new().prefix(prefix).permissions(Permissions::from_mode(MODE)).tempdir_in(parent)?;
     admit_owner(folder.path(), MODE)?;
     Ok(folder)
 }

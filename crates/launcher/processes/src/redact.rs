@@ -6,8 +6,11 @@
 use relive_trace::control::redaction::VALUE_BYTES_MAX;
 use relive_trace::manifest::{Manifest, Text};
 use relive_trace::pattern;
+use rustix::fs::{FileType, Mode, OFlags};
 use std::ffi::{OsStr, OsString};
+use std::fs::{DirEntry, read_dir, read_to_string};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::MetadataExt;
 
 /// A shell-style glob for variable names; see [`relive_trace::pattern`].
 #[derive(Clone, Debug)]
@@ -69,6 +72,29 @@ pub fn values(patterns: &[Pattern]) -> Vec<u8> {
         }
     }
     all
+}
+
+/// Whether a file with this mode is a regular one that only its owner may read.
+pub fn is_private(mode: u32) -> bool {
+    FileType::from_raw_mode(mode) == FileType::RegularFile
+        && !Mode::from_raw_mode(mode).intersects(Mode::RGRP | Mode::ROTH)
+}
+
+/// The descriptors of such files that a program would inherit for reading, with the paths. No replay could tell them.
+pub fn private_inputs() -> Vec<(u32, Text)> {
+    let describe = |entry: DirEntry| {
+        let descriptor = entry.file_name().to_str()?.parse().ok()?;
+        let is_readable = || entry.metadata().is_ok_and(|link| Mode::from_raw_mode(link.mode()).contains(Mode::RUSR));
+        let is_wanted = is_private(entry.path().metadata().ok()?.mode()) && is_readable() && is_inherited(descriptor);
+        Some((descriptor, entry.path().read_link().ok().filter(|_| is_wanted)?.into()))
+    };
+    read_dir("/proc/self/fd").into_iter().flatten().flatten().filter_map(describe).collect()
+}
+
+fn is_inherited(descriptor: u32) -> bool {
+    let details = read_to_string(format!("/proc/self/fdinfo/{descriptor}")).unwrap_or_default();
+    let flags = details.lines().find_map(|line| u32::from_str_radix(line.strip_prefix("flags:")?.trim(), 8).ok());
+    flags.is_some_and(|flags| flags & OFlags::CLOEXEC.bits() == 0)
 }
 
 #[cfg(test)]

@@ -149,6 +149,8 @@ pub struct Replayed {
     pub switches: (u64, u64),
     /// What an analysis of this replay has not seen: programs that were not recorded, and what timeouts cut off.
     pub gaps: Vec<(String, u64)>,
+    /// Whether no entry is missing in [`Instrument::call_log`].
+    pub has_whole_call_log: bool,
     /// Whether a process has not taken its snapshot for [`Instrument::cut`].
     lacks_snapshot: bool,
 }
@@ -167,6 +169,7 @@ impl Replayed {
             derive_error: None,
             switches: (control.scheduler.switches.load(Relaxed), control.scheduler.checksum.load(Relaxed)),
             gaps: gaps::of(shared),
+            has_whole_call_log: control.call_log.is_incomplete.load(Relaxed) == 0,
             lacks_snapshot: control.flight.take_failure().is_some(),
         }
     }

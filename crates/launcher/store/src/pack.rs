@@ -10,10 +10,10 @@ mod write;
 use crate::packed::{self, PackedError};
 use crate::saved_files::{self, ImageFiles, SavedFiles, is_loader_file};
 use crate::source_facts;
-use crate::unpack::is_member;
+use crate::unpack::{archive, is_member};
 use collect::Collection;
 use relive_processes::draft::{Draft, folder_of};
-use relive_processes::private_folder::FILE_MODE;
+use relive_processes::private_folder::{self, FILE_MODE};
 use relive_trace::error::ReadError;
 use relive_trace::manifest::Manifest;
 use relive_trace::opened::{self, FOUND_ONLY, OPENED};
@@ -26,6 +26,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::thread;
 
 /// Statistics of a packed trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +93,14 @@ pub enum PackError {
         /// The I/O error.
         cause: io::Error,
     },
+    /// The temporary copy of the trace can't be written.
+    #[error("copy the trace to {}: {cause}; free some space or set XDG_CACHE_HOME", path.display())]
+    Copy {
+        /// The folder of the copy.
+        path: PathBuf,
+        /// The I/O error.
+        cause: io::Error,
+    },
 }
 
 /// One member of the archive: its name, the file to read it from, and its size.
@@ -108,26 +117,8 @@ struct Member {
 /// # Errors
 /// [`PackError`] if the trace or a file that it needs is unusable, or `to` cannot be written.
 pub fn pack(folder: &Path, to: &Path, progress: &mut dyn FnMut(u64, u64)) -> Result<PackStats, PackError> {
-    let recording = Recording::open(folder)?;
-    check_level(folder, &recording.manifest)?;
-    let (mut index, sources) = match packed::Packed::open(folder)? {
-        Some(_) => from_unpacked(folder)?,
-        None => of_this_machine(folder, &recording)?,
-    };
-    let mut members = trace_members(folder, &recording)?;
+    let Listing { mut index, members, unrecorded, facts: _open } = Listing::of(folder, to)?;
     let unwritable = |cause| PackError::Write { path: to.to_owned(), cause };
-    let binaries = members.iter().map(|member| &member.source).chain(&sources).map(PathBuf::as_path);
-    let known = source_facts::open(folder, &recording);
-    // The trace may be read-only.
-    let facts = source_facts::complete(&known, binaries, folder_of(to)).map_err(unwritable)?;
-    if let Some(file) = &facts {
-        let bytes = file.metadata().map_err(unwritable)?.len();
-        let source = format!("/proc/self/fd/{}", file.as_raw_fd()).into();
-        members.push(Member { name: source_facts::FILE.to_owned(), source, bytes });
-    }
-    for (number, (file, source)) in index.files.iter().zip(sources).enumerate() {
-        members.push(Member { name: write::content_name(number), source, bytes: file.bytes });
-    }
     let before = members.iter().map(|member| member.bytes).sum();
     let mut done = 0;
     let draft = Draft::new(to, FILE_MODE).map_err(unwritable)?;
@@ -137,7 +128,67 @@ pub fn pack(folder: &Path, to: &Path, progress: &mut dyn FnMut(u64, u64)) -> Res
     })
     .map_err(|failed| failed.into_pack_error(folder, to))?;
     draft.create().map_err(unwritable)?;
-    Ok(PackStats { before, after, files: index.files.len(), unrecorded: recorded_files::unrecorded(&recording) })
+    Ok(PackStats { before, after, files: index.files.len(), unrecorded })
+}
+
+/// Creates the folder `to` as if the trace in `folder` were packed and then unpacked there.
+///
+/// # Errors
+/// As [`pack`]. The caller removes what has been written.
+pub fn lay_out(folder: &Path, to: &Path) -> Result<(), PackError> {
+    let Listing { mut index, members, facts: _open, .. } = Listing::of(folder, to)?;
+    let unwritable = |cause| PackError::Copy { path: to.to_owned(), cause };
+    private_folder::create(to).map_err(unwritable)?;
+    let (reader, writer) = io::pipe().map_err(unwritable)?;
+    let (written, unpacked) = thread::scope(|scope| {
+        let unpacker = scope.spawn(|| archive::unpack(reader, u64::MAX, to, &mut |_| ()));
+        let written = write::archive(writer, &mut index, &members, &mut |_| ()).map(drop);
+        (written, unpacker.join().expect("unpacking does not panic"))
+    });
+    // If one side fails, the other only sees the pipe close.
+    match (written, unpacked) {
+        (Err(failed), _) if !matches!(failed, write::Failed::Writing(_)) => Err(failed.into_pack_error(folder, to)),
+        (_, Err(archive::Failed::Writing(cause))) => Err(unwritable(cause)),
+        (_, Err(archive::Failed::Malformed(why))) => Err(unwritable(io::Error::other(why))),
+        (written, Ok(())) => written.map_err(|failed| failed.into_pack_error(folder, to)),
+    }
+}
+
+/// What a pack holds.
+struct Listing {
+    index: Index,
+    members: Vec<Member>,
+    /// The file without a name from which one member is read.
+    facts: Option<File>,
+    /// See [`PackStats::unrecorded`].
+    unrecorded: u64,
+}
+
+impl Listing {
+    /// Lists the pack of the trace in `folder`, which is to be written at `to`.
+    fn of(folder: &Path, to: &Path) -> Result<Self, PackError> {
+        let recording = Recording::open(folder)?;
+        check_level(folder, &recording.manifest)?;
+        let (index, sources) = match packed::Packed::open(folder)? {
+            Some(_) => from_unpacked(folder)?,
+            None => of_this_machine(folder, &recording)?,
+        };
+        let mut members = trace_members(folder, &recording)?;
+        let unwritable = |cause| PackError::Write { path: to.to_owned(), cause };
+        let binaries = members.iter().map(|member| &member.source).chain(&sources).map(PathBuf::as_path);
+        let known = source_facts::open(folder, &recording);
+        // The trace may be read-only.
+        let facts = source_facts::complete(&known, binaries, folder_of(to)).map_err(unwritable)?;
+        if let Some(file) = &facts {
+            let bytes = file.metadata().map_err(unwritable)?.len();
+            let source = format!("/proc/self/fd/{}", file.as_raw_fd()).into();
+            members.push(Member { name: source_facts::FILE.to_owned(), source, bytes });
+        }
+        for (number, (file, source)) in index.files.iter().zip(sources).enumerate() {
+            members.push(Member { name: write::content_name(number), source, bytes: file.bytes });
+        }
+        Ok(Self { index, members, facts, unrecorded: recorded_files::unrecorded(&recording) })
+    }
 }
 
 fn check_level(folder: &Path, manifest: &Manifest) -> Result<(), PackError> {

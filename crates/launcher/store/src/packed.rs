@@ -91,7 +91,7 @@ impl Packed {
 }
 
 /// Returns the subfolder of a trace that holds the packed files.
-pub(crate) fn root(folder: &Path) -> PathBuf {
+pub fn root(folder: &Path) -> PathBuf {
     below(folder, Path::new(ROOT))
 }
 

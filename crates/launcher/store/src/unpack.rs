@@ -5,7 +5,7 @@
 //! that no file is written through one. The folder gets its final name only when it is complete, and a failure
 //! or a termination signal leaves nothing.
 
-mod archive;
+pub(crate) mod archive;
 
 use relive_processes::draft::{DeferredSignals, folder_of};
 use relive_processes::private_folder;
@@ -19,11 +19,15 @@ use relive_trace::saved_files;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
+use tempfile::TempDir;
 
 /// The name of the list of files that images were started from. A replay needs it to find the trace's saved copies.
 const LIST: &str = OPENED.split_at(1).1;
 /// The name prefix of a folder that is still being unpacked. The ID of the unpacking process follows.
 const UNFINISHED: &str = ".unpack.";
+
+/// The subfolder of the cache for unpacked traces.
+pub const UNPACKED: &str = "unpacked";
 
 /// A packed trace whose length and checksum have been verified.
 #[derive(Debug)]
@@ -196,6 +200,18 @@ impl PackedTrace {
         }
         Err(UnpackError::NoSpace { path: self.path.clone(), folder: folder.to_owned(), needed, free })
     }
+}
+
+/// Creates a temporary folder in the `cache`, where programs may be executed. If this process is killed, a later one
+/// removes it.
+///
+/// # Errors
+/// If it cannot be created.
+pub fn scratch_folder(cache: &Path) -> io::Result<TempDir> {
+    let parent = cache.join(UNPACKED);
+    private_folder::create_all(&parent)?;
+    procfs::remove_stale_folders(&parent, UNFINISHED);
+    private_folder::temporary_in(&parent, &format!("{UNFINISHED}{}.", std::process::id()))
 }
 
 fn write_error(folder: &Path, cause: io::Error) -> UnpackError {

@@ -222,6 +222,8 @@ pub struct Control {
     pub redacted: [u8; PATTERN_BYTES_MAX],
     /// The values of those variables.
     pub redaction: redaction::Redaction,
+    /// The log of system calls that `relive pack` asks for (replay).
+    pub call_log: crate::call_log::Request,
     /// The last write to the session's output (recording). The low [`OUTPUT_COUNT_BITS`] bits count all writes; the
     /// other bits hold the writer's thread index plus one.
     pub last_output: AtomicU64,

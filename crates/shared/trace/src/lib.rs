@@ -31,6 +31,7 @@
 pub mod accesses;
 #[cfg(feature = "std")]
 pub mod bytes;
+pub mod call_log;
 #[cfg(feature = "std")]
 pub mod compressed;
 pub mod control;

@@ -47,6 +47,9 @@ pub struct Manifest {
     /// The variables whose values are redacted and were not empty. Added in format 18.
     #[serde(default, skip_serializing_if = "is_default")]
     pub redacted: Vec<Text>,
+    /// The inherited descriptors of files that only their owner may read, with the paths. Added in format 21.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub private_inputs: Vec<(u32, Text)>,
     /// Working folder.
     pub folder: Text,
     /// The shared libraries that the program had loaded, including the dynamic loader.
@@ -387,6 +390,7 @@ impl Manifest {
             command,
             environment: Vec::new(),
             redacted: Vec::new(),
+            private_inputs: Vec::new(),
             folder,
             libraries: Vec::new(),
             host: Host::default(),

@@ -178,7 +178,7 @@ fn advice(remedy: Remedy, folder: &Path, manifest: &Manifest, options: &ReplayAr
         Remedy::RecordInputs => ("record the inputs too", record_command(manifest, level)),
         Remedy::RecordSerial => ("record every context switch", record_command(manifest, &["--level", "serial"])),
         Remedy::Report => {
-            let words = ["relive", "pack"].map(OsStr::new).into_iter().chain([folder.as_os_str()]);
+            let words = ["relive", "pack", "--keep-all"].map(OsStr::new).into_iter().chain([folder.as_os_str()]);
             (
                 "report this as a bug in relive, send these lines and, if it holds no secrets, the file from",
                 output::command(words),

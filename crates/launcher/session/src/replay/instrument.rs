@@ -3,10 +3,12 @@
 use super::{Ending, OUT_OF_TIME, ReplayError, Replayer};
 use relive_store::event_log::EventLogs;
 use relive_store::solution::{Solution, Unusable};
+use relive_trace::call_log;
 use relive_trace::control::flag;
 use relive_trace::control::scheduler::{Scheduler, option};
 use relive_trace::races::HAS_RACES;
 use std::ops::Range;
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -37,6 +39,8 @@ pub struct Instrument {
     pub cut: Option<(PathBuf, u64)>,
     /// The process images that the race detector leaves out.
     pub unanalysed: Vec<u32>,
+    /// The file that gets a [log of system calls](relive_trace::call_log), and the mode of that log.
+    pub call_log: Option<(PathBuf, u32)>,
 }
 
 /// The context switches around which a replay logs accesses; see [`relive_trace::control::scheduler::Inspection`].
@@ -68,6 +72,15 @@ impl Inspection {
 }
 
 impl Replayer {
+    pub(super) fn configure_call_log(&self, request: &call_log::Request) {
+        let Some((path, mode)) = &self.instrument.call_log else { return };
+        // The last byte stays zero. A longer path cannot have been created.
+        for (stored, &byte) in request.path[..request.path.len() - 1].iter().zip(path.as_os_str().as_bytes()) {
+            stored.store(byte, Relaxed);
+        }
+        request.mode.store(*mode, Relaxed);
+    }
+
     pub(super) fn configure_scheduler(&self, scheduler: &Scheduler) {
         if self.recording.manifest.chaos.as_ref().is_some_and(|chaos| chaos.poisons) {
             scheduler.chaos.options.store(option::POISONS, Relaxed);

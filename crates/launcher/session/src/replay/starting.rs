@@ -79,6 +79,7 @@ impl Replayer {
             shared.set_event_log(path)?;
         }
         self.configure_checks(&shared);
+        self.configure_call_log(&shared.control().call_log);
         self.configure_snapshots(&shared, start);
         self.configure_scheduler(&shared.control().scheduler);
         if let Ok(Some(solution)) = &self.solution {

@@ -10,7 +10,7 @@ use relive_trace::manifest::Manifest;
 use relive_trace::reader::checksum;
 use relive_trace::recording::Recording;
 use relive_trace::saved_files::is_name;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -58,6 +58,21 @@ pub(super) fn write(trace: &Path, checksums: &Checksums) -> io::Result<()> {
     let line =
         |(copy, sum): (&PathBuf, &u64)| format!("{sum:016x} {}\n", copy.file_name().unwrap_or_default().display());
     private_folder::replace(&trace.join(FILE), checksums.iter().map(line).collect::<String>())
+}
+
+/// Lists the new checksums of those copies in `trace` that are among the `changed` files.
+///
+/// # Errors
+/// Any I/O error.
+pub fn update(trace: &Path, changed: &BTreeSet<&str>) -> io::Result<()> {
+    if !changed.iter().any(|name| is_name(name)) || !trace.join(FILE).exists() {
+        return Ok(());
+    }
+    let mut checksums = read(trace, trace).map_err(io::Error::other)?;
+    for copy in changed.iter().filter(|name| is_name(name)).map(|name| trace.join(name)) {
+        checksums.insert(copy.clone(), checksum(File::open(copy)?)?);
+    }
+    write(trace, &checksums)
 }
 
 fn read(trace: &Path, cache: &Path) -> Result<Checksums, CopyError> {

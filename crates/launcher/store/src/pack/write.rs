@@ -65,7 +65,20 @@ fn write_body(
     encoder.include_checksum(true).map_err(write)?;
     let threads = thread::available_parallelism().map_or(1, |count| count.get().min(THREADS_MAX));
     encoder.multithread(threads as u32).map_err(write)?;
-    let mut archive = tar::Builder::new(CountingWriter { inner: encoder, bytes: 0 });
+    let (encoder, bytes) = archive(encoder, index, members, progress)?;
+    encoder.finish().and_then(|mut file| file.flush()).map_err(write)?;
+    Ok(bytes)
+}
+
+/// Writes the tar archive. Returns the writer, and the archive's length.
+pub(super) fn archive<W: Write>(
+    to: W,
+    index: &mut Index,
+    members: &[Member],
+    progress: &mut dyn FnMut(u64),
+) -> Result<(W, u64), Failed> {
+    let write = Failed::Writing;
+    let mut archive = tar::Builder::new(CountingWriter { inner: to, bytes: 0 });
     let json = index.to_json();
     append(&mut archive, INDEX, json.len() as u64, json.as_bytes()).map_err(write)?;
     for member in members {
@@ -78,9 +91,7 @@ fn write_body(
         }
     }
     let counted = archive.into_inner().map_err(write)?;
-    let bytes = counted.bytes;
-    counted.inner.finish().and_then(|mut file| file.flush()).map_err(write)?;
-    Ok(bytes)
+    Ok((counted.inner, counted.bytes))
 }
 
 fn append(archive: &mut tar::Builder<impl Write>, name: &str, bytes: u64, content: impl Read) -> io::Result<()> {

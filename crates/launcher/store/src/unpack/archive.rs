@@ -20,7 +20,7 @@ const MEMBERS_MAX: usize = 1 << 20;
 
 /// Why extraction failed.
 #[derive(Debug)]
-pub(super) enum Failed {
+pub(crate) enum Failed {
     Malformed(String),
     Writing(io::Error),
 }
@@ -33,7 +33,7 @@ impl Failed {
 }
 
 /// Unpacks an archive of `bytes` bytes into an empty folder.
-pub(super) fn unpack(from: impl Read, bytes: u64, folder: &Path, progress: &mut dyn FnMut(u64)) -> Result<(), Failed> {
+pub(crate) fn unpack(from: impl Read, bytes: u64, folder: &Path, progress: &mut dyn FnMut(u64)) -> Result<(), Failed> {
     let mut archive = Archive::new(Counted { inner: from.take(bytes), progress, done: 0 });
     let mut unpacking = Unpacking { folder, index: None, contents: 0 };
     // Use raw entries, so that no member can supply an arbitrarily long name for the next one.

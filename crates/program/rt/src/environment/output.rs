@@ -3,6 +3,7 @@
 //! All other writes of a replayed program are discarded.
 
 mod anticipated;
+pub(crate) mod call_log;
 mod checksum;
 pub(crate) mod fd_table;
 pub(crate) mod opened;

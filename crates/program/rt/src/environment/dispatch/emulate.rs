@@ -207,8 +207,11 @@ unsafe fn replay_call(
         timed_waits::replay_end(&mut filler);
     }
     filler.finish(number);
-    // SAFETY: the path argument is still valid, as it was in the recording.
-    unsafe { output::follow(number, arguments, result) };
+    // SAFETY: the arguments are still valid, as they were in the recording.
+    unsafe {
+        output::call_log::replayed(&taken, number, arguments);
+        output::follow(number, arguments, result);
+    }
     if result == 0 && row.is_sleep() {
         thread.count_call();
     }

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::environment::code::jit;
 use crate::environment::files::packed;
+use crate::environment::output::call_log;
 use crate::environment::process::single_replay;
 use crate::gate::operation::Action;
 use crate::gate::replay;
@@ -39,6 +40,8 @@ pub(super) unsafe fn replay(number: usize, arguments: &[usize; 6]) -> isize {
     replay::enter_mapping();
     let mut space = replay::after_last_holder(|| SPACE.lock_unordered());
     sources::follow(number, arguments, taken.result);
+    // SAFETY: guaranteed by the caller; these calls have no outputs.
+    unsafe { call_log::replayed(&taken, number, arguments) };
     if number == MMAP && is_shared_file(arguments, &taken) {
         replay::leave(Kind::LibcCall, &[internal(Internal::Memory)], false);
         replay::enter_mapping();

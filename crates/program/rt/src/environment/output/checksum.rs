@@ -12,7 +12,7 @@
 //! and the rest of the run is still of use. But the launcher then reports a failure.
 
 use super::redacted::{PLACES_MAX, Place, Places, Substituted, Values};
-use super::{each_buffer, fd_table, writes, writes_at_offset};
+use super::{call_log, each_buffer, fd_table, writes, writes_at_offset};
 use crate::gate::replay::syscalls::{self as replayed, Filler};
 use crate::state::control;
 use core::mem::MaybeUninit;
@@ -162,6 +162,7 @@ pub(crate) unsafe fn compare(filler: &mut Filler, number: usize, arguments: &[us
     }
     let session = control::control_block();
     let Some(recorded) = filler.word() else { return session.search.has_unchecked_write.store(1, Relaxed) };
+    let left = filler.left();
     let places = read_places(filler);
     // A rebuilt program is expected to print differently, and race analysis must continue to find the race that caused
     // the difference.
@@ -171,7 +172,8 @@ pub(crate) unsafe fn compare(filler: &mut Filler, number: usize, arguments: &[us
     let write = Write { number, arguments, result };
     // SAFETY: guaranteed by the caller.
     let found = unsafe { write.replayed_value(places.as_ref().map_or(&[], Places::used)) };
-    if found == recorded {
+    // SAFETY: guaranteed by the caller.
+    if found == recorded || unsafe { call_log::accepts_mismatch(filler.record(), number, arguments, found, left) } {
         return;
     }
     if writes_at_offset(number) && fd_table::echo_target(arguments[0]).is_none() {

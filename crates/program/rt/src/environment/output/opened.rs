@@ -41,7 +41,7 @@ unsafe fn may_name(path: *const u8) -> bool {
 }
 
 /// The descriptor that `path` names, if any.
-fn named(path: &[u8]) -> Option<usize> {
+pub(super) fn named(path: &[u8]) -> Option<usize> {
     match path {
         b"/dev/stdin" => return Some(0),
         b"/dev/stdout" => return Some(1),

@@ -17,6 +17,7 @@ mod unfit;
 use super::{single_replay, vfork};
 use crate::environment::code::jit;
 use crate::environment::files::proc_exe;
+use crate::environment::output::call_log;
 use crate::environment::signals::exec::with_kernel_state;
 use crate::gate::replay::syscalls as replayed;
 use crate::lifecycle;
@@ -37,8 +38,8 @@ use relive_sys::linux::syscall::number::{EXECVE, PRCTL, PRLIMIT64};
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::control::ENV_CONTROL;
 use relive_trace::interference::Kind;
-use scratch::{STAGE0_ARGUMENTS, Scratch, each_pointer, text};
-pub(crate) use scratch::{release, reset_after_fork};
+use scratch::{STAGE0_ARGUMENTS, Scratch, text};
+pub(crate) use scratch::{each_pointer, release, reset_after_fork};
 
 /// Recorded in place of the stack limit for an image that could not be recorded. No real limit is this small.
 const WITHOUT_SESSION: usize = 1;
@@ -88,6 +89,7 @@ unsafe fn start(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isize
             return core::mem::transmute::<*mut (), RawExecHook>(hook)(number, arguments);
         }
         let list = arguments[if number == EXECVE { 1 } else { 2 }];
+        call_log::executes(list, environment);
         let count = each_pointer(list, |_, _| true);
         let room = count.unwrap_or(0) + filtered::room(filter).iter().sum::<usize>();
         let Some((scratch, words)) = scratch::borrow(room) else { return ENOMEM };

@@ -26,6 +26,8 @@ pub struct RecordedSyscall {
     pub result: isize,
     /// The number of bytes that the kernel wrote into the program's memory.
     pub bytes: u32,
+    /// The number of bytes of the thread's stream that follow the record.
+    pub rest: usize,
     place: Storage,
     payload: &'static [u8],
 }
@@ -52,11 +54,11 @@ pub fn take_next(number: usize) -> RecordedSyscall {
     // The calls of an event's effect are recorded after the event, but are replayed before the event completes.
     match next(r) {
         Some(Record::Call { number: recorded, result, bytes, storage: place }) if usize::from(recorded) == number => {
-            let payload = r.values.payload();
+            let (payload, rest) = (r.values.payload(), r.values.bytes_after().unwrap_or(0));
             r.values.advance();
             let calls = &r.slot().calls;
             calls.store(calls.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
-            let taken = RecordedSyscall { result: result as isize, bytes, place, payload };
+            let taken = RecordedSyscall { result: result as isize, bytes, rest, place, payload };
             r.note_for_repeat(number, taken);
             taken
         }
@@ -118,7 +120,8 @@ pub(super) fn next(r: &Replay) -> Option<Record> {
 pub(crate) fn peek_syscall(r: &Replay) -> Option<RecordedSyscall> {
     match r.values.at(r.events.get()) {
         Some(Record::Call { result, bytes, storage: place, .. }) => {
-            Some(RecordedSyscall { result: result as isize, bytes, place, payload: r.values.payload() })
+            let rest = r.values.bytes_after()?;
+            Some(RecordedSyscall { result: result as isize, bytes, rest, place, payload: r.values.payload() })
         }
         _ => None,
     }
@@ -316,6 +319,11 @@ impl Filler {
     pub fn as_new(mut self) -> Self {
         self.is_access = false;
         self
+    }
+
+    /// The record that is being read.
+    pub fn record(&self) -> &RecordedSyscall {
+        &self.taken
     }
 
     /// The number of bytes not yet consumed.

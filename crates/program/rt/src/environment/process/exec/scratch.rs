@@ -145,7 +145,7 @@ pub(super) fn read_text(address: usize, into: &mut [u8; PATH_MAX]) -> Option<()>
 
 /// Visits the pointers of a null-terminated list while `visit` returns `true`. Returns their number, or `None` if the
 /// list is not readable.
-pub(super) fn each_pointer(list: usize, mut visit: impl FnMut(usize, usize) -> bool) -> Option<usize> {
+pub(crate) fn each_pointer(list: usize, mut visit: impl FnMut(usize, usize) -> bool) -> Option<usize> {
     const AT_ONCE: usize = 64;
     let mut words = [0u8; AT_ONCE * size_of::<usize>()];
     let mut count = 0;
