@@ -15,6 +15,7 @@ const PYTHON_FILES: &[&str] = &[
     "guests/hangs",
     "guests/languages",
     "guests/mpi/workers.py",
+    "guests/secrets",
     "guests/serial/threads.py",
     "crates/dev/testing/readers",
     "workloads/field",
@@ -72,7 +73,8 @@ pub(super) fn workflows() -> Outcome {
     )?;
     run::step(
         Command::new(shellcheck)
-            .args([".github/actions/hunt/hunt.sh", ".github/actions/hunt/install.sh"])
+            .args([".github/actions/hunt/hunt.sh", ".github/actions/hunt/install.sh", ".github/actions/hunt/pack.sh"])
+            .args(["guests/secrets/suite.sh", "guests/secrets/ways.sh"])
             .current_dir(run::root()),
     )
 }

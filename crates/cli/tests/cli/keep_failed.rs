@@ -141,7 +141,7 @@ fn the_action_packs_and_explains_each_failure() {
     site.run("gcc -w -g -pthread -o '<b>' \"$GUESTS\"/why/crashes.c").expect_code(0);
     let act = |command: &str| {
         format!(
-            "RELIVE_HUNT_COMMAND='{command}' RELIVE_HUNT_OPTIONS= RELIVE_HUNT_REDACT='*TOKEN*' RELIVE_HUNT_CPU=x86-64-v2 \
+            "RELIVE_HUNT_COMMAND='{command}' RELIVE_HUNT_OPTIONS= RELIVE_HUNT_CPU=x86-64-v2 \
              A_TOKEN=swordfish RUNNER_TEMP=$PWD GITHUB_OUTPUT=outputs GITHUB_STEP_SUMMARY=summary \
              bash '{REPOSITORY}/.github/actions/hunt/keep-failed.sh'"
         )
@@ -158,7 +158,7 @@ fn the_action_packs_and_explains_each_failure() {
 #[test(full)]
 fn the_action_works_in_a_folder_with_a_blank_and_packs_after_a_cancellation() {
     let site = Site::new().with_variable("ACTION", &format!("{REPOSITORY}/.github/actions/hunt"));
-    let setting = "export RELIVE_HUNT_OPTIONS= RELIVE_HUNT_REDACT= RELIVE_HUNT_CPU= RUNNER_TEMP=\"$PWD/my runner\" \
+    let setting = "export RELIVE_HUNT_OPTIONS= RELIVE_HUNT_CPU= RUNNER_TEMP=\"$PWD/my runner\" \
                    GITHUB_OUTPUT=$PWD/outputs GITHUB_STEP_SUMMARY=$PWD/summary CARGO_TARGET_DIR=target";
     site.write("Cargo.toml", "[workspace]\n[package]\nname = 'suite'\nedition = '2024'\n[lib]\npath = 'lib.rs'\n");
     site.write("lib.rs", "#[test] fn passes() {}");

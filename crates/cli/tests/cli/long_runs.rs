@@ -27,7 +27,7 @@ fn ring_start(site: &Site) -> Option<u64> {
 }
 
 /// Waits until the ring has lost everything that has happened so far.
-fn await_turnover(site: &Site, recorder: &mut Running) {
+pub(crate) fn await_turnover(site: &Site, recorder: &mut Running) {
     for _ in 0..3 {
         let before = ring_start(site).or(Some(0));
         assert!(recorder.wait_until(LIMIT, |_| ring_start(site) > before));

@@ -49,6 +49,7 @@ mod rust_crates;
 mod sanitizers;
 mod search;
 mod seccomp;
+mod secrets;
 mod serial;
 mod servers;
 mod setups;

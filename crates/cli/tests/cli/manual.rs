@@ -169,7 +169,7 @@ fn the_action_splits_the_seeds_and_leaves_a_pack_with_its_report() {
     let sandbox = Sandbox::new();
     let act = |shard: u32, command: &str| {
         sandbox.shell(&format!(
-            "{SET_UP}; COMMAND='{command}' SHARD={shard} SEED=7 TIME=10m OPTIONS='-n 2' REDACT='*TOKEN*' CPU=x86-64-v2 \
+            "{SET_UP}; COMMAND='{command}' SHARD={shard} SEED=7 TIME=10m OPTIONS='-n 2' CPU=x86-64-v2 \
              A_TOKEN=swordfish RUNNER_TEMP=$PWD GITHUB_OUTPUT=outputs GITHUB_STEP_SUMMARY=summary \
              bash '{REPOSITORY}/.github/actions/hunt/hunt.sh'"
         ))
@@ -189,7 +189,7 @@ fn the_action_splits_the_seeds_and_leaves_a_pack_with_its_report() {
 #[test(full)]
 fn the_action_runs_its_command_as_a_shell_would() {
     let sandbox = Sandbox::new();
-    let inputs = "SHARD=0 SEED=1 TIME=10m OPTIONS=-n1 REDACT= CPU=".replace(' ', " RELIVE_HUNT_");
+    let inputs = "SHARD=0 SEED=1 TIME=10m OPTIONS=-n1 CPU=".replace(' ', " RELIVE_HUNT_");
     let commands = [("./good-*\n", 0), ("./good-1\nfalse | ./good-1\n./good-1\n", 66), ("A=b printenv A SEED", 0)];
     for (command, status) in commands {
         let run = sandbox.shell(&format!(

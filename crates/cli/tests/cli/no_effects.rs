@@ -51,6 +51,7 @@ const REPLAYING: &[&str] = &[
     "critical-path T",
     "core T $RANK -o core",
     "pack T $RANK -o packed.relive",
+    "scrub T </dev/null",
 ];
 const REPLAYS: &[&str] =
     &["replay T", "replay -q T", "replay --repeat 2 T", "replay T $RANK --gdb --gdb-batch --gdb-command run"];

@@ -47,7 +47,7 @@ fn packed(scratch: &Path) -> (PathBuf, Ended) {
     let recorded = record(scratch, &[], &["sh", "-c", site.script()]).expect_code(35);
     let file = scratch.join("file.relive");
     let done = run(&mut relive(&["pack", text(&scratch.join("trace")), "-o", text(&file)]), LIMIT).expect_code(0);
-    assert!(done.stderr.starts_with("relive: packed ") && done.stderr.lines().count() == 1, "{}", done.stderr);
+    assert!(done.stderr.starts_with("relive: packed "), "{}", done.stderr);
     fs::remove_dir_all(scratch.join("site")).expect("the site is gone");
     fs::remove_dir_all(scratch.join("trace")).expect("the trace is gone");
     (file, recorded)

@@ -72,7 +72,7 @@ impl Item {
 pub(crate) struct Items {
     pub(crate) all: Vec<Item>,
     pub(crate) patterns: Patterns,
-    /// The paths that the pack shows in any case.
+    /// The paths that the pack is likely to show.
     public: String,
     variables: BTreeMap<(Vec<u8>, Vec<u8>), Option<usize>>,
     credentials: BTreeMap<Vec<u8>, usize>,
@@ -89,7 +89,7 @@ fn is_standard(name: &[u8]) -> bool {
 }
 
 impl Items {
-    /// Says that the pack shows `path` in any case. Such paths must be added first.
+    /// Says that a word in `path` is no secret. Such paths must be added first.
     pub(crate) fn add_public(&mut self, path: &Path) {
         self.public += &without_hyphens(path.as_os_str().as_encoded_bytes());
         self.public.push('\0');
@@ -178,7 +178,8 @@ impl Items {
         }
         // A number may be the seed in a report.
         if !value.iter().all(u8::is_ascii_digit) {
-            self.patterns.add_text(item, Scope::Command, value);
+            let is_distinctive = value.len() >= 2 * LONG_BYTES && value.iter().any(u8::is_ascii_digit);
+            self.patterns.add_text(item, if is_distinctive { Scope::Inputs } else { Scope::Command }, value);
         }
         item
     }

@@ -22,6 +22,9 @@ fn add_assignment(items: &mut Items, text: &[u8]) {
 pub(crate) fn of_manifest(items: &mut Items, manifest: &Manifest) {
     let arguments: Vec<&[u8]> = manifest.command.iter().map(|word| word.0.as_bytes()).collect();
     let mut offset: u64 = arguments.iter().map(|word| word.len() as u64 + 1).sum();
+    // Blanking a part of a path would make the replay need each variable that has that part as its value.
+    let paths = manifest.environment.iter().map(|(_, value)| value).filter(|value| forms::is_path(value.0.as_bytes()));
+    paths.for_each(|path| items.add_public(path.as_path()));
     for (name, value) in &manifest.environment {
         let place = Extent { file: IN_MANIFEST, offset: offset + name.0.len() as u64 + 1, bytes: value.0.len() as u64 };
         if let Some(item) = items.add_variable(name.0.as_bytes(), value.0.as_bytes()) {
