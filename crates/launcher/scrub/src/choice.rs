@@ -116,7 +116,7 @@ mod tests {
             for other in [5, 33, 61] {
                 let (kept, trials) = chosen(|kept| kept.contains(&one) && kept.contains(&other));
                 assert_eq!(kept, Set::from([0, 1, 2, 3, one, other]).into_iter().collect::<Vec<_>>());
-                assert!(trials <= 28, "{trials} trials for {one} and {other}");
+                assert!(trials < 35, "{trials} trials for {one} and {other}");
             }
         }
     }

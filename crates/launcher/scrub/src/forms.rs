@@ -23,6 +23,8 @@ static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
     let tokens = [
         r"gh[pousr]_[A-Za-z0-9]{30,255}",
         r"github_pat_\w{22,255}",
+        // `x-access-token:` in base64, as actions/checkout leaves it in .git/config.
+        r"eC1hY2Nlc3MtdG9rZW46[A-Za-z0-9+/]{20,}",
         r"glpat-[\w-]{20,255}",
         r"A[KS]IA[A-Z0-9]{16}\b",
         r"xox[abprs]-[0-9][\w-]{10,255}",
@@ -190,7 +192,7 @@ pub(crate) fn is_credential_file(path: &Path) -> bool {
     const NAMES: &str = ".env .netrc .pgpass .npmrc .pypirc .git-credentials .my.cnf .Xauthority credentials credentials.toml \
                          credentials.json id_rsa id_dsa id_ecdsa id_ed25519 shadow token";
     let name = path.file_name().unwrap_or_default();
-    NAMES.split(' ').any(|known| name == known) || has_extension(path, "key p12 pfx jks keytab")
+    NAMES.split(' ').any(|known| name == known) || name.as_bytes().starts_with(b".env.") || has_extension(path, "key p12 pfx jks keytab")
 }
 
 /// Whether a file's name says that an interpreter runs it.

@@ -24,7 +24,7 @@ pub(crate) struct Source {
     pub(crate) inherited: Option<i64>,
     /// The program has created or emptied the file.
     pub(crate) is_own: bool,
-    /// The mode that the program's `fstat` has returned.
+    /// The file's mode, as the program's `fstat` has returned it.
     mode: Option<u32>,
     /// The address to which a socket is bound.
     address: Option<String>,
@@ -36,15 +36,12 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// Whether only the owner may read the file, and the program has not written it itself. A file that is gone may have
-    /// been such a one.
-    pub(crate) fn is_private(&self) -> bool {
+    /// Whether only the owner may read the file, and the program has not written it itself.
+    fn is_private(&self) -> bool {
         let is_kernels = |path: &Path| {
             ["/proc", "/sys", "/dev"].iter().any(|folder| path.starts_with(folder)) && !path.starts_with("/dev/shm")
         };
-        let present = |path: &PathBuf| path.metadata().map_or(PRIVATE_MODE, |found| found.mode());
-        let mode = self.mode.or_else(|| self.path.as_ref().map(present));
-        mode.is_some_and(redact::is_private)
+        self.mode.is_some_and(redact::is_private)
             && !self.is_own
             && (self.path.is_some() || self.inherited.is_some())
             && !self.path.as_deref().is_some_and(is_kernels)
@@ -96,6 +93,11 @@ impl Sources {
             for &(_, child) in forks.range((end, 0)..(end + 1, 0)) {
                 sources.tables.insert(child, sources.tables.get(&entry.pid).cloned().unwrap_or_default());
             }
+        }
+        // If the program has not asked for a file's mode, the present one counts. A file that is gone may have been private,
+        // unless an earlier pack has decided that.
+        for source in sources.all.iter_mut().filter(|source| source.mode.is_none() && !manifest.scrubbed) {
+            source.mode = source.path.as_ref().map(|path| path.metadata().map_or(PRIVATE_MODE, |found| found.mode()));
         }
         Ok(sources)
     }

@@ -106,6 +106,7 @@ impl<'a> Stage<'a> {
         dropped: &[Parts],
     ) -> io::Result<Self> {
         let mut manifest = recording.manifest.clone();
+        manifest.scrubbed = true;
         manifest.snapshots.retain(|entry| dropped.iter().all(|snapshot| snapshot.entry != *entry));
         let holes =
             dropped.iter().flat_map(|snapshot| snapshot.pages.iter().copied().chain([snapshot.description])).collect();

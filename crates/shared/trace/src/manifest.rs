@@ -50,6 +50,9 @@ pub struct Manifest {
     /// The inherited descriptors of files that only their owner may read, with the paths. Added in format 21.
     #[serde(default, skip_serializing_if = "is_default")]
     pub private_inputs: Vec<(u32, Text)>,
+    /// Whether `relive pack` has blanked its secrets. A trace of any format may have this.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub scrubbed: bool,
     /// Working folder.
     pub folder: Text,
     /// The shared libraries that the program had loaded, including the dynamic loader.
@@ -391,6 +394,7 @@ impl Manifest {
             environment: Vec::new(),
             redacted: Vec::new(),
             private_inputs: Vec::new(),
+            scrubbed: false,
             folder,
             libraries: Vec::new(),
             host: Host::default(),

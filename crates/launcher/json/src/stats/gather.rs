@@ -71,7 +71,9 @@ fn how_recorded(recording: &Recording, threads: &[ThreadStats]) -> String {
         serial if serial == threads.len() => "one thread at a time",
         _ => "one thread at a time in some processes",
     };
-    format!("{how}, {} the inputs", if recording.manifest.environment_recorded { "with" } else { "without" })
+    let with = if recording.manifest.environment_recorded { "with" } else { "without" };
+    let blanked = if recording.manifest.scrubbed { ", and packed with letters x in place of secrets" } else { "" };
+    format!("{how}, {with} the inputs{blanked}")
 }
 
 fn thread(
