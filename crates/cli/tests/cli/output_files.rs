@@ -33,6 +33,18 @@ fn no_command_replaces_a_file_of_the_user() {
 }
 
 #[test]
+fn an_analysis_replaces_no_file_of_the_user_in_the_trace() {
+    let site = Site::new();
+    let racy = "int n; void *add(void *it) { n++; return it; } int main(void) { pthread_t t; pthread_create(&t, 0, add, 0); add(0); }";
+    site.write("racy.c", &format!("#include <pthread.h>\n{racy}\n"));
+    site.run("cc -g -pthread racy.c && relive record -q -o T ./a.out && echo '[1]' >T/sources.json").expect_code(0);
+    site.run("relive races --json T >T/races.json").expect_code(66);
+    site.run("relive races T").expect_code(66);
+    assert_eq!(site.json("cat T/races.json")["complete"], true);
+    assert_eq!(stdout(&site, "cat T/sources.json"), "[1]\n");
+}
+
+#[test]
 fn an_earlier_output_is_replaced_by_a_private_one() {
     let site = recorded("");
     site.run("touch out && ln -s out link && relive man -o man && relive man -o man").expect_code(0);

@@ -192,7 +192,9 @@ pub(crate) fn is_credential_file(path: &Path) -> bool {
     const NAMES: &str = ".env .netrc .pgpass .npmrc .pypirc .git-credentials .my.cnf .Xauthority credentials credentials.toml \
                          credentials.json id_rsa id_dsa id_ecdsa id_ed25519 shadow token";
     let name = path.file_name().unwrap_or_default();
-    NAMES.split(' ').any(|known| name == known) || name.as_bytes().starts_with(b".env.") || has_extension(path, "key p12 pfx jks keytab")
+    NAMES.split(' ').any(|known| name == known)
+        || name.as_bytes().starts_with(b".env.")
+        || has_extension(path, "key p12 pfx jks keytab")
 }
 
 /// Whether a file's name says that an interpreter runs it.

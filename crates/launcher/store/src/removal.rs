@@ -7,6 +7,7 @@
 mod recognise;
 
 pub(crate) use recognise::is_trace;
+pub use recognise::replace_own_json;
 
 use crate::ring::Ring;
 use crate::{HUNT_PREFIX, event_log, file_store, printed};

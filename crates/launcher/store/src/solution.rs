@@ -2,8 +2,8 @@
 //!
 //! The file is derived. Its checksum covers its contents and the recording, so it fits no other trace.
 
+use crate::removal::replace_own_json;
 use relive_order::hash::ByteChecksum;
-use relive_processes::private_folder;
 use relive_trace::control::search::{HOLDS_MAX, Hold, SITES_MAX, Search};
 use relive_trace::recording::Recording;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -120,7 +120,7 @@ impl Solution {
     pub fn save(&self, folder: &Path, recording: &Recording) -> io::Result<()> {
         let stored =
             Stored { version: VERSION, checksum: self.checksum(recording), solution: serde_json::to_value(self)? };
-        private_folder::replace(&folder.join(FILE), serde_json::to_vec(&stored)?)
+        replace_own_json(folder, FILE, &serde_json::to_vec(&stored)?)
     }
 
     fn checksum(&self, recording: &Recording) -> u32 {

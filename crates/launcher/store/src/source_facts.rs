@@ -2,6 +2,7 @@
 //!
 //! The file is derived: recording does not write it, and a trace whose file is absent or damaged is still analysed.
 
+use crate::removal::replace_own_json;
 use crate::saved_files::{self, SavedFiles};
 use relive_debuginfo::names::DEBUG_ROOT;
 use relive_processes::private_folder;
@@ -45,7 +46,7 @@ pub fn save(folder: &Path, sources: &Sources) -> io::Result<()> {
     let mut facts = sources.facts();
     facts.merge(before.clone());
     if facts != before {
-        private_folder::replace(&folder.join(FILE), facts.to_json())?;
+        replace_own_json(folder, FILE, &facts.to_json())?;
     }
     Ok(())
 }

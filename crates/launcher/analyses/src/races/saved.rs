@@ -7,10 +7,10 @@ use super::{RaceAnalysis, WatchedLines};
 use iced_x86::{Decoder, DecoderOptions};
 use relive_debuginfo::code::{CodeFile, INSTRUCTION_BYTES_MAX};
 use relive_debuginfo::stacks::RawModule;
-use relive_processes::private_folder;
 use relive_race_reports::Report;
 use relive_race_reports::raw::{RawAccess, RawReport};
 use relive_race_reports::report::{Access, Race};
+use relive_store::removal::replace_own_json;
 use relive_timeline::source::Mark;
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -74,7 +74,7 @@ impl SavedRaces {
     /// # Errors
     /// Any I/O error.
     pub fn save(&self, folder: &Path) -> io::Result<()> {
-        private_folder::replace(&folder.join(FILE), serde_json::to_vec(self)?)
+        replace_own_json(folder, FILE, &serde_json::to_vec(self)?)
     }
 
     /// Reads the races of the last analysis from the trace `folder`, if they were saved.

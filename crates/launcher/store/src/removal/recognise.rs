@@ -4,13 +4,14 @@
 
 use crate::ring::Ring;
 use crate::{FIRST_FILE, RECIPE, solution, source_facts};
+use relive_processes::private_folder;
 use relive_trace::job::{JOB, rank_folder, ranks_in};
 use relive_trace::layout::FILE_MAGIC;
 use relive_trace::manifest::MANIFEST;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{BufReader, Read};
+use std::io::{self, BufReader, Read};
 use std::path::Path;
 
 const PART_SUFFIX: &str = ".part.json";
@@ -58,6 +59,25 @@ pub(super) fn is_own_json(folder: &Path, name: &str) -> bool {
     #[expect(clippy::zero_sized_map_values, reason = "a set would be read from an array")]
     let object = serde_json::from_reader::<_, BTreeMap<String, IgnoredAny>>(BufReader::new(file));
     object.is_ok_and(|object| keys.iter().all(|&key| object.contains_key(key)))
+}
+
+/// Replaces the JSON file `name` in the trace `folder` atomically, unless the user has a file of that name there.
+///
+/// # Errors
+/// `AlreadyExists` for such a file; any error from writing.
+pub fn replace_own_json(folder: &Path, name: &str, json: &[u8]) -> io::Result<()> {
+    let path = folder.join(name);
+    // A part of relive's own file has at least the same first key. An empty file may be where the output is about to go.
+    let is_cut_short = || {
+        let first_key = json.split_inclusive(|&byte| byte == b':').next().unwrap_or_default();
+        let old = open(&path).and_then(|file| io::read_to_string(file).ok()).unwrap_or_default();
+        old.as_bytes().starts_with(first_key) && serde_json::from_str::<IgnoredAny>(&old).is_err()
+    };
+    if fs::symlink_metadata(&path).is_ok() && !is_own_json(folder, name) && !is_cut_short() {
+        let why = format!("relive has not written {}, and so does not replace it; move it away", path.display());
+        return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
+    }
+    private_folder::replace(&path, json)
 }
 
 /// Whether the manifest or the job's description `name` is no JSON, but lies beside the data that it would describe.
