@@ -187,9 +187,6 @@ impl Trace {
         if self.replayers().iter().any(|replayer| replayer.recording().is_serial()) {
             run.notes.push("the serial level runs translated code, which takes longer than native code".to_owned());
         }
-        if self.replayers().iter().any(|replayer| replayer.recording().first_at_syscall_level().is_some()) {
-            run.notes.push("the syscall level shows futex waits, but no locks, no lock orders and no races".to_owned());
-        }
         run.ranks = self.replayers().len() as u32;
         self.replayers().first().into_iter().for_each(|first| run.title = title(&first.recording().manifest.command));
         Ok(run)

@@ -33,6 +33,8 @@ pub struct Report {
     partial: Vec<String>,
     /// The replay did not reach the end of the recording, so blocked threads are unknown.
     is_cut_short: bool,
+    /// A program has no symbols of pthread functions, so its locks and their inversions are unknown.
+    lacks_locks: bool,
     /// Whether there is a deadlock.
     verdict: Verdict,
     /// Remarks for people, such as advice on missing debug information.
@@ -231,6 +233,7 @@ impl Report {
         let verdict = if timeline.has_deadlocked { Verdict::Deadlock } else { waiters.verdict() };
         let mut report =
             Self { partial: timeline.partial.clone(), is_cut_short: timeline.is_cut_short, verdict, ..Self::default() };
+        report.lacks_locks = timeline.lacks_locks;
         waiters.describe(&mut report);
         report.put_idle_threads_last();
         if report.blocked.iter().any(|blocked| blocked.object.class == Class::MpiFunction.name()) {
@@ -272,6 +275,9 @@ impl Report {
         }
         if self.is_undecided() && timeline.gaps.lacks_syscalls {
             gaps.insert("the trace has no system calls, so a running thread may be blocked in one");
+        }
+        if self.lacks_locks {
+            gaps.insert(crate::model::LACKS_LOCKS);
         }
         let has_timer = timeline.groups.iter().any(|group| group.signals.from_timer && !group.has_ended);
         if has_timer && !self.possible_cycles.is_empty() {

@@ -11,6 +11,10 @@ use rustc_hash::FxHashMap;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+/// The note on a program with threads whose calls of pthread functions cannot be observed.
+pub(crate) const LACKS_LOCKS: &str =
+    "a program has no symbols of pthread functions, so it shows futex waits, but no locks and no lock orders";
+
 /// The index that refers to nothing.
 pub(crate) const NONE: u32 = u32::MAX;
 
@@ -32,6 +36,8 @@ pub struct Timeline {
     pub(crate) has_deadlocked: bool,
     pub(crate) has_succeeded: bool,
     pub(crate) notes: Vec<String>,
+    /// See [`LACKS_LOCKS`].
+    pub(crate) lacks_locks: bool,
     /// The first collective MPI operation in which the ranks differ in function, root or size.
     pub(crate) mismatch: Option<String>,
     /// The sends and receives of MPI that had no partner at the end.

@@ -45,6 +45,10 @@ impl Observer for EventLog {
             Action::InstallsHandler(signal) if let Some(thread) = logging_thread() => {
                 crate::append_note(thread, Record { object: signal.into(), ..Record::new(Op::Handler) });
             }
+            Action::GivesUp(deadline) if let Some(thread) = logging_thread() => syscalls::give_up(thread, deadline),
+            Action::HidesLocks if let Some(thread) = logging_thread() => {
+                crate::append_note(thread, Record::new(Op::HiddenLocks))
+            }
             Action::Finishes => crate::end_thread(Op::Finish),
             Action::Exits => crate::end_thread(Op::Exit),
             Action::Crashes(signal, context) => crate::crashed(signal, context),

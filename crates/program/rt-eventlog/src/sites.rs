@@ -9,7 +9,9 @@ use super::{LOG, append_note};
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use core::sync::atomic::{AtomicPtr, AtomicU64, AtomicUsize};
 use relive_eventlog::{Op, Record};
+use relive_rt::scheduler::is_in_last_runs;
 use relive_rt::state::checked_memory;
+use relive_rt::state::level::is_syscall_level;
 use relive_rt::state::thread::Thread;
 use relive_sys::abi::caller_frame::CallerRegisters;
 use relive_sys::interpose::runtime_stack;
@@ -71,14 +73,17 @@ pub(super) fn of_call(thread: &Thread, pc: usize, op: Op) -> u64 {
     let words = match op {
         // These are not events, so a thread may make any number of them after its last one.
         Op::Syscall | Op::FutexWake => SYSCALL_WORDS,
-        _ if thread.replay.is_cut_off_within(LAST_EVENTS) => DEEP_WORDS,
+        // The syscall level has hardly any events.
+        _ if thread.replay.is_cut_off_within(LAST_EVENTS) && (!is_syscall_level() || is_in_last_runs(thread)) => {
+            DEEP_WORDS
+        }
         Op::FutexWait => SYSCALL_WORDS,
         _ => CALL_WORDS,
     };
     if thread.serial.is_on()
         && let Some(context) = relive_rt::state::level::program_registers()
     {
-        return find(thread, context.ip, &unwind_registers(&context), words);
+        return find(thread, if pc == 0 { context.ip } else { pc as u64 }, &unwind_registers(&context), words);
     }
     let Some(left) = runtime_stack::program_stack_pointer() else {
         return of_own_frame(thread, pc, words + OWN_WORDS);

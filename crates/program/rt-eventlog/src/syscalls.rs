@@ -7,6 +7,7 @@ use super::{LOG, Object, flag, log_completion, log_request, logging_thread, name
 use relive_eventlog::{Op, Record};
 use relive_rt::state::checked_memory;
 use relive_rt::state::thread::Thread;
+use relive_rt::syscall_level::functions;
 use relive_sys::linux::constants::neg_errno::ETIMEDOUT;
 use relive_sys::linux::constants::{PR_SET_NAME, TIMER_ABSTIME, futex};
 use relive_sys::linux::syscall::number::{
@@ -37,7 +38,11 @@ pub(crate) fn begin(number: usize, arguments: &[usize; 6]) -> Option<Requested> 
         .is_some_and(|(op, _)| !matches!(op, Op::Syscall | Op::ChildSyscall | Op::FutexWait));
     let is_slight = matches!(number, CLOCK_GETTIME | CLOCK_GETRES | GETTIMEOFDAY | TIME | GETCPU | SCHED_YIELD);
     // These do not return, and the end of a thread or an image has a record of its own.
-    if is_part || is_slight || matches!(number, EXIT | EXIT_GROUP | EXECVE | EXECVEAT) {
+    if is_part
+        || is_slight
+        || number == FUTEX && functions::is_inside()
+        || matches!(number, EXIT | EXIT_GROUP | EXECVE | EXECVEAT)
+    {
         return None;
     }
     request(thread, number, arguments)
@@ -107,6 +112,15 @@ fn complete(thread: &Thread, &Requested { op, timeout }: &Requested, number: usi
         _ => call,
     };
     log_completion(thread, record, 0);
+}
+
+/// Ends the request of an operation that has failed, perhaps after a wait until the `struct timespec` at `deadline`.
+pub(crate) fn give_up(thread: &Thread, deadline: usize) {
+    log_completion(
+        thread,
+        Record { object: FUTEX as u64, detail: until(thread, deadline), ..Record::new(Op::Sleep) },
+        0,
+    );
 }
 
 /// The timeout of the call in nanoseconds; 0 if it has none.

@@ -13,8 +13,9 @@ use crate::{access_tool, allocators, atomics};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Range;
-use relive_dbi::{Context, read_own_memory};
+use relive_dbi::Context;
 use relive_patch::analysis::functions::{File, each_function, each_function_start};
+pub(super) use relive_rt::gate::allocators::word_at;
 use relive_sys::image::real_symbol::next_default_symbol;
 use relive_sys::interpose::wrappers;
 use relive_sys::linux::signal::is_own_code;
@@ -61,13 +62,6 @@ impl Call {
         // SAFETY: this is the calling thread's own stack, just above its pointer, where a call has stored these words.
         unsafe { (self.stack as *const u64).add(index).read_unaligned() }
     }
-}
-
-/// The word at an address that the program has passed, or 0 if it is not readable.
-pub(super) fn word_at(address: u64) -> u64 {
-    let mut bytes = [0; 8];
-    read_own_memory(address, &mut bytes);
-    u64::from_le_bytes(bytes)
 }
 
 struct Table {

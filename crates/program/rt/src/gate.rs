@@ -4,6 +4,7 @@
 //! the thread wait until the event's turn has come. [`event()`] does either, and is all that most new interceptors
 //! need.
 
+pub mod allocators;
 pub mod boundary;
 pub mod call_sites;
 pub mod divergence;

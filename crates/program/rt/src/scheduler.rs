@@ -58,6 +58,7 @@ pub use debugger::signals::before_handler;
 pub(crate) use debugger::uncounted::{at_fork, at_syscall};
 pub use debugger::uncounted::{at_mpi_step, at_restored_write};
 pub(crate) use debugger::{allow_checkpoint, hold, signals::before_fatal_signal};
+pub use replaying::is_in_last_runs;
 
 pub use driven::leave_natively;
 pub(crate) use driven::{holding, is_driven, yield_to};

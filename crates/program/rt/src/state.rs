@@ -24,6 +24,7 @@ pub(crate) mod program_memory;
 pub(crate) mod protection_keys;
 pub mod replay_options;
 pub(crate) mod reserved_fds;
+pub mod shared_identity;
 pub mod shared_mappings;
 pub mod signal_masks;
 pub mod slow_path;

@@ -11,6 +11,7 @@ mod crashes;
 pub(crate) mod delivery;
 mod exiting;
 mod frame;
+pub mod functions;
 mod futex;
 mod memory;
 mod real_calls;
@@ -105,6 +106,7 @@ pub unsafe fn start(
         if restored.is_none() && follows_kernel_rules() && !vdso::install(image) {
             fail("its vDSO cannot be mapped");
         }
+        functions::start(restored.is_some());
         program_call::route_through(real_calls::make);
         if let Err(why) = dbi::create_emulator(&(&Emulation as &dyn Kernel)) {
             fail(why);
@@ -223,6 +225,9 @@ impl Kernel for Emulation {
             Start::Thread(state) => cloning::thread_starts(task, state),
             Start::Restored(thread) => snapshot::restore::thread_starts(task, thread),
             Start::VforkChild(request) => cloning::vfork_child_starts(task, &request),
+        }
+        if !matches!(task.start.get(), Start::VforkChild(_)) {
+            functions::thread_starts(task);
         }
         actions::apply_mask(task);
         task.place.set(Place::Program);

@@ -9,6 +9,9 @@
 /// The scheduler cannot control a thread that has left the translator.
 pub(crate) use crate::scheduler::leaving::leave_scheduler;
 
+/// The tools insert the hooks of the functions that the syscall level observes.
+pub(crate) use crate::syscall_level::functions;
+
 // Calls from `scheduler`.
 
 /// The gate's observers also see context switches.

@@ -8,7 +8,7 @@ pub use relive_sys::linux::constants::PAGE;
 /// The bytes before the first record of a chunk.
 pub const CHUNK_HEADER_BYTES: usize = 8;
 /// The first word of the file: `relvlog` and the version of the format.
-pub const VERSION: u64 = u64::from_le_bytes(*b"relvlog\x06");
+pub const VERSION: u64 = u64::from_le_bytes(*b"relvlog\x07");
 
 /// The indices of the header's words.
 pub mod word {

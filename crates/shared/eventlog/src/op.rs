@@ -125,6 +125,8 @@ operations! {
     Once,
     /// The program has installed a handler of the signal `object`.
     Handler,
+    /// The process has several threads, and the log lacks their locks.
+    HiddenLocks,
 }
 
 /// The bits in the `detail` of an operation that may wait.

@@ -13,11 +13,15 @@ fn hunt_why_and_gdb_reach_the_guilty_write() {
 }
 
 #[test(full)]
-fn locks_and_view_show_futex_waits() {
+fn locks_and_gdb_name_the_holders_unless_the_program_is_stripped() {
     let site = built("gcc -static", "any_binary/deadlock.c");
     expect(&site, "relive hunt -o t ./p", 66, &["deadlock"]);
-    expect(&site, "relive locks t", 66, &["futex", "deadlock.c:7", "deadlock.c:15"]);
-    expect(&site, "relive view t -o page.html", 0, &["futex waits"]);
+    expect(&site, "relive locks t", 66, &["waits for mutex", "holds it", "deadlock.c:7", "deadlock.c:15"]);
+    let gdb = "relive replay t --gdb --gdb-batch --gdb-command run --gdb-command locks";
+    expect(&site, gdb, 0, &["holds mutex", "waits for mutex", "deadlock.c:7"]);
+    expect(&site, "strip p; relive hunt -o s ./p", 66, &["deadlock"]);
+    expect(&site, "relive locks s", 66, &["futex", "can't tell whether there is a lock-order inversion"]);
+    expect(&site, "relive view s -o page.html", 0, &["futex waits"]);
     expect(&site, "relive stats t", 0, &["switches"]);
 }
 

@@ -1,6 +1,7 @@
 //! Deadlocks and lock-order inversions of threads and processes.
 
 use super::{at, built, expect_parts, json, record_hang, recorded};
+use relive_testing::needs;
 use relive_testing::site::Site;
 
 const KILLED: i32 = 128 + 15;
@@ -8,17 +9,36 @@ const KILLED: i32 = 128 + 15;
 /// Expects that `replay` and `locks` report the deadlock `kind` with these parts, and nothing on its twin. A part that
 /// starts with `@` is the line with that comment.
 fn check(kind: &str, parts: &[&str]) {
-    let site = built("deadlocks.c");
+    for (site, level) in at_both_levels("deadlocks.c", kind.len()) {
+        check_at(&site, level, kind, parts);
+    }
+}
+
+/// The guest for the interceptors, and for the syscall level, which observes the functions of any libc. Outside the long tier,
+/// that gets only the `first` way to link.
+fn at_both_levels(source: &str, first: usize) -> impl Iterator<Item = (Site, &'static str)> {
+    needs::program("musl-gcc").require();
+    let compilers = ["cc", "cc -static", "musl-gcc", "musl-gcc -static"].into_iter().cycle().skip(first);
+    let observed = compilers.take(relive_testing::repetitions(1, 4)).map(|compiler| (compiler, "syscall"));
+    [("cc", "sync")].into_iter().chain(observed).map(move |(compiler, level)| {
+        let site = Site::new();
+        eprintln!("{compiler} at the level {level}");
+        site.run(&format!("{compiler} -O1 -w -g -pthread -o guest \"$GUESTS\"/timeline/{source}")).expect_code(0);
+        (site, level)
+    })
+}
+
+fn check_at(site: &Site, level: &str, kind: &str, parts: &[&str]) {
     let (dots, spinning) = if kind == "rwlock" { (3, 1) } else { (1, 0) };
-    assert_eq!(record_hang(&site, &format!("--level sync -o T ./guest {kind}"), dots, spinning), KILLED);
+    assert_eq!(record_hang(site, &format!("--level {level} -o T ./guest {kind}"), dots, spinning), KILLED);
     let line = |part: &&str| part.strip_prefix('@').map_or((*part).to_owned(), |comment| at("deadlocks.c", comment));
     let parts: Vec<String> = parts.iter().map(line).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     expect_parts(&site.run("relive replay T").expect_code(KILLED).stderr, &parts);
     expect_parts(&site.run("relive locks T").expect_code(66).text(), &parts);
-    site.run(&format!("relive record --level sync -o twin ./guest {kind} twin")).expect_code(0);
+    site.run(&format!("relive record --level {level} -o twin ./guest {kind} twin")).expect_code(0);
     assert_eq!(site.run("relive replay twin").expect_code(0).stderr, "");
-    let report = json(&site, "relive locks --json twin", 0);
+    let report = json(site, "relive locks --json twin", 0);
     assert!(["blocked", "inversions", "partial"].iter().all(|key| report[key] == serde_json::json!([])), "{report}");
 }
 
@@ -145,7 +165,11 @@ fn a_stripped_program_has_offsets_and_advice_and_sarif_has_lines() {
 
 #[test(full)]
 fn inversions_are_reported_unless_they_cannot_deadlock() {
-    let site = recorded("inversions.c", "three");
+    at_both_levels("inversions.c", 0).for_each(|(site, level)| check_inversions(&site, level));
+}
+
+fn check_inversions(site: &Site, level: &str) {
+    site.run(&format!("relive record --level {level} -o T ./guest three")).expect_code(0);
     let [inner, outer] = ["inner", "outer"].map(|comment| at("inversions.c", comment));
     let order = "Lock-order inversion: forks[0] -> forks[1] -> forks[2] -> forks[0]";
     let parts = [order, "thread 0.0 takes mutex forks[1]", &inner, "while it holds forks[0]", &outer, "No deadlock"];
@@ -154,8 +178,8 @@ fn inversions_are_reported_unless_they_cannot_deadlock() {
     let safe_kinds =
         ["guarded", "readers", "ordered", "reused", "trylock", "one-thread", "atfork"].map(|kind| (kind, 0));
     for (kind, count) in unsafe_kinds.into_iter().chain(safe_kinds) {
-        let line = format!("relive record --level sync -o {kind} ./guest {kind}; relive locks --format json {kind}");
-        let report = json(&site, &line, 66 * count);
+        let line = format!("relive record --level {level} -o {kind} ./guest {kind}; relive locks --format json {kind}");
+        let report = json(site, &line, 66 * count);
         assert_eq!(report["inversions"].as_array().unwrap().len() as i32, count, "{kind}");
         assert_eq!(
             report["possible_inversions"].as_array().unwrap().len(),

@@ -178,9 +178,6 @@ impl Debuggee<'_> {
         };
         match *words {
             ["when"] => return Ok(self.progress(stop.thread) + "\n"),
-            ["locks"] if self.timeline.replayer.recording().is_at_syscall_level(self.timeline.image) => {
-                return Err("the syscall level shows no locks; `relive locks` lists the futex waits".into());
-            }
             ["locks"] => return Ok(self.locks().unwrap_or_else(|| "no thread holds or waits for a lock\n".to_owned())),
             ["stores"] => return Ok(self.stores().unwrap_or_else(|| "no thread has buffered stores\n".to_owned())),
             ["checkpoint"] => return Ok(self.checkpoint_list()),

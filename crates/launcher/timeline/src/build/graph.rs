@@ -31,6 +31,7 @@ impl Graph {
             partial: partial.into_iter().map(printable).collect(),
             is_cut_short,
             notes: Vec::new(),
+            lacks_locks: false,
             has_deadlocked: false,
             has_succeeded: false,
             mismatch: None,
@@ -140,6 +141,7 @@ impl Graph {
     pub(super) fn finish(mut self) -> Timeline {
         let advice = self.timeline.names.resolve();
         self.timeline.notes.extend(advice);
+        self.timeline.notes.extend(self.timeline.lacks_locks.then(|| crate::model::LACKS_LOCKS.to_owned()));
         self.timeline
     }
 }

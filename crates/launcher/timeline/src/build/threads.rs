@@ -131,6 +131,7 @@ impl<'a, 'g> Threads<'a, 'g> {
             Op::Module => return names.add_module(group, record, self.replay.recorded_paths.as_deref()),
             Op::Read | Op::Write | Op::Free | Op::Switch | Op::Argument | Op::MpiRegions => return,
             Op::Handler => return self.signals.entry(group).or_default().add(&step),
+            Op::HiddenLocks => return self.graph.timeline.lacks_locks = true,
             Op::Name => return self.rename(record),
             Op::MpiSend
             | Op::MpiReceive

@@ -183,6 +183,7 @@ impl Report {
             Verdict::NoDeadlock => "No deadlock",
         };
         let inversions = match self.inversions.len() {
+            0 if self.lacks_locks => "can't tell whether there is a lock-order inversion".to_owned(),
             0 if self.blocked.iter().any(|it| it.deadlocked && !it.holders.is_empty()) => {
                 "no other lock-order inversion".to_owned()
             }

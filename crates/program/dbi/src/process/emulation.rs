@@ -139,6 +139,9 @@ pub trait Emulator: Sync {
     /// Takes note of a call that has changed mappings.
     fn remapped(&self, number: usize, arguments: &[usize; 6], result: isize);
 
+    /// Discards the translations of the instruction at `ip`, because the tool now has other code for it.
+    fn retranslate(&self, ip: u64);
+
     /// The handler to install for signals. It needs an alternate stack, and all signals blocked.
     fn handler(&self) -> Handler;
 }
@@ -227,6 +230,10 @@ impl<H: Host, T: Tool> Emulator for Engine<H, T> {
 
     fn remapped(&self, number: usize, arguments: &[usize; 6], result: isize) {
         self.note_mapping(number, arguments.map(|argument| argument as u64), result as i64);
+    }
+
+    fn retranslate(&self, ip: u64) {
+        self.flush(&(ip..ip.saturating_add(1)));
     }
 
     fn handler(&self) -> Handler {

@@ -28,7 +28,8 @@ impl Detector {
         let Some(open) = allocators.open.get(&me).filter(|open| here.stack > open.call.stack).cloned() else { return };
         allocators.open.remove(&me);
         // An exception has no result, and a `realloc` that fails keeps its block.
-        let returned = open.function.block(&open.call, here.result).filter(|_| here.stack == open.call.stack + 8);
+        let returned =
+            open.function.block(&open.call.arguments, here.result).filter(|_| here.stack == open.call.stack + 8);
         let block = returned.or(open.freed.filter(|_| open.function == Function::Reallocate));
         let old_end = block.as_ref().and_then(|block| allocators.blocks.insert(block.start, block.end));
         drop(allocators);

@@ -162,6 +162,10 @@ pub enum Action<'a> {
     Resumes,
     /// It has written to standard output or error in a recording, with this system call, these arguments and this result.
     Prints(usize, [usize; 3], isize),
+    /// The operation that it has requested has failed. If it has waited until a `struct timespec`, this is its address.
+    GivesUp(usize),
+    /// Its process has several threads, and no symbols by which their locks could be observed.
+    HidesLocks,
     /// It leaves its start routine.
     Finishes,
     /// It ends its process image. The replay's waits for the other threads follow.

@@ -387,6 +387,12 @@ pub(super) fn before_end(thread: &Thread, context: &mut Context) -> SyscallActio
     SyscallAction::Execute
 }
 
+/// Whether only a few runs are left of the thread's schedule.
+pub fn is_in_last_runs(thread: &Thread) -> bool {
+    const BYTES_MAX: u64 = 64;
+    thread.serial.replaying.bytes_left() <= BYTES_MAX
+}
+
 /// Handles a stop before the instruction at `context.ip`.
 pub(super) fn stop(thread: &Thread, context: &mut Context) -> Pace {
     thread.serial.progress().allow(u64::MAX);

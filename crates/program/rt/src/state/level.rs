@@ -1,8 +1,9 @@
 //! Says whether this process runs at the syscall level, where the runtime is not translated and has no libc.
 
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use relive_dbi::ThreadBlock;
+use relive_dbi::{Context, ThreadBlock};
 use relive_sys::abi::tls;
+use relive_sys::sync::lock::Lock;
 
 static IS_SYSCALL_LEVEL: AtomicBool = AtomicBool::new(false);
 
@@ -28,10 +29,19 @@ pub fn program_thread_pointer() -> u64 {
     thread_block().map_or(tls::thread_pointer() as u64, |block| block.program_fs.get())
 }
 
+/// The registers of the caller of a function that is being observed. Only one thread runs at a time.
+static CALLER: Lock<Option<Context>> = Lock::new(None);
+
 /// At that level, the registers with which the calling thread has left the program.
-pub fn program_registers() -> Option<relive_dbi::Context> {
+pub fn program_registers() -> Option<Context> {
     // SAFETY: the runtime runs natively, and a translated process has a spill area before it reports an operation.
-    let read =
-        || unsafe { (relive_dbi::Progress::current().register_addresses()[0] as *const relive_dbi::Context).read() };
-    is_syscall_level().then(read)
+    let read = || unsafe { (relive_dbi::Progress::current().register_addresses()[0] as *const Context).read() };
+    is_syscall_level().then(|| CALLER.lock().unwrap_or_else(read))
+}
+
+/// Runs `report` while [`program_registers`] returns those of `caller`.
+pub(crate) fn with_program_registers(caller: Context, report: impl FnOnce()) {
+    *CALLER.lock() = Some(caller);
+    report();
+    *CALLER.lock() = None;
 }

@@ -2,7 +2,9 @@
 
 use super::memory::{Outcome, load, store};
 use super::task::Task;
-use super::{R11, RAX, RCX, RSP, actions, cloning, delivery, exiting, frame, futex, is_replay, seccomp, sharing, vdso};
+use super::{
+    R11, RAX, RCX, RSP, actions, cloning, delivery, exiting, frame, functions, futex, is_replay, seccomp, sharing, vdso,
+};
 use crate::environment::dispatch;
 use crate::environment::ordering::io;
 use crate::gate::kernel_clock;
@@ -51,6 +53,7 @@ pub(super) fn handle(task: &Task, context: &mut Context) {
     let thread = thread::current();
     scheduler::at_syscall(thread, number, &arguments, None);
     if number == RT_SIGRETURN {
+        functions::handler_returns();
         if frame::leave(task, context).is_err() {
             delivery::bad_frame(task, context);
         }
@@ -131,6 +134,7 @@ pub(super) fn set_thread_pointer(task: &Task, base: usize) -> Outcome {
     }
     task.block.program_fs.set(base as u64);
     scheduler::note_thread_pointer();
+    functions::has_thread_pointer(task);
     Ok(0)
 }
 
@@ -165,6 +169,7 @@ pub(super) fn pass_on(task: &Task, number: usize, arguments: &[usize; 6]) -> isi
     match number {
         MMAP | MUNMAP | MPROTECT | PKEY_MPROTECT | MREMAP | SHMAT => {
             dbi::emulator().remapped(number, arguments, result);
+            functions::remapped(number, arguments, result);
         }
         TKILL | TGKILL => {
             let [first, second, third, ..] = arguments.map(|argument| argument as u32);

@@ -6,7 +6,7 @@ use super::actions::{self, Actions};
 use super::memory::{Outcome, load, store};
 use super::suspension::{self, Suspension};
 use super::task::{Start, Task};
-use super::{RSP, calls, follows_kernel_rules, is_replay, recorded};
+use super::{RSP, calls, follows_kernel_rules, functions, is_replay, recorded};
 use crate::environment::dispatch;
 use crate::environment::process::vfork;
 use crate::lifecycle::{self, Child, Creation};
@@ -225,7 +225,7 @@ pub(super) fn vfork_child_starts(task: &Task, request: &Request) {
 
 fn fork(task: &Task, context: &mut Context, request: &Request) -> isize {
     let suspension = (request.has(CLONE_VFORK) && follows_kernel_rules()).then(Suspension::prepare);
-    let flags = request.flags & !(EMULATED | CLONE_VFORK | SIGHAND);
+    let (flags, parent) = (request.flags & !(EMULATED | CLONE_VFORK | SIGHAND), task.thread().index.get());
     // SAFETY: the call copies the process, and the only pointer is the program's.
     let result = unsafe { dispatch::handle_raw_fork(CLONE, &[flags, 0, request.pidfd, 0, 0, 0]) }.unwrap_or(EAGAIN);
     if result == 0 {
@@ -233,6 +233,7 @@ fn fork(task: &Task, context: &mut Context, request: &Request) -> isize {
         request.take_over(task);
         context.general[RSP] = request.child_context(context).general[RSP];
         task.sharer.set(None);
+        functions::forked(parent);
         suspension::child_begins(suspension);
     } else if let Some(suspension) = suspension {
         suspension.wait(result);

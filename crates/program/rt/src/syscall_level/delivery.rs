@@ -165,6 +165,7 @@ fn act(task: &Task, context: &mut Context, signal: &Fault) {
                 let is_alternate = context.general[RSP].wrapping_sub(stack.base) < stack.bytes;
                 crashes::handler_begins(task, context, if is_alternate { stack.base } else { 0 });
             }
+            super::functions::handler_starts(context);
             let itself = if action.flags as u64 & SA_NODEFER == 0 { bit(number) } else { 0 };
             actions::set_mask(task, mask | action.mask | itself);
         }

@@ -112,6 +112,7 @@ pub(super) fn release(task: &Task) {
 
 fn finish_thread(task: &Task) {
     release(task);
+    super::functions::thread_ends();
     lifecycle::thread_finished();
     task.sharer.get().inspect(|sharer| sharer.finish());
 }

@@ -5,6 +5,7 @@
 //! instrumentation; otherwise there is none. A single thread is translated only on its way to a race under gdb
 //! ([`counting`]), and relive's signal handlers do know about that case.
 
+mod call_tool;
 pub mod counting;
 pub(crate) mod heap_watch;
 mod memory;
@@ -16,6 +17,8 @@ use crate::state::control::{self, Mode};
 use crate::state::parent_link::SessionVariables;
 use crate::state::{allocator, log, thread};
 use crate::stream::unsupported;
+use alloc::boxed::Box;
+use call_tool::CallTool;
 use core::ops::Range;
 use core::ptr::NonNull;
 use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
@@ -37,6 +40,10 @@ static KERNEL: AtomicPtr<&'static dyn Kernel> = AtomicPtr::new(core::ptr::null_m
 static WATCHING: AtomicPtr<Engine<Process, WatchTool>> = AtomicPtr::new(core::ptr::null_mut());
 /// The engine of a process without a tool.
 static PLAIN: AtomicPtr<Engine<Process, Plain>> = AtomicPtr::new(core::ptr::null_mut());
+/// The engine of a process whose calls are observed.
+static CALLS: AtomicPtr<Engine<Process, CallTool>> = AtomicPtr::new(core::ptr::null_mut());
+/// The engine of a process at the syscall level, with whichever tool.
+static EMULATOR: AtomicPtr<&'static dyn Emulator> = AtomicPtr::new(core::ptr::null_mut());
 static IS_TRANSLATED: AtomicBool = AtomicBool::new(false);
 
 /// This process as the translator's host.
@@ -197,30 +204,36 @@ unsafe fn begin_without_detector(dispatched: bool) -> Result<(), Error> {
 /// Creates the translator of a process at the syscall level.
 pub(crate) fn create_emulator(kernel: &'static &'static dyn Kernel) -> Result<(), Error> {
     KERNEL.store(core::ptr::from_ref(kernel).cast_mut(), Ordering::Relaxed);
-    if control::has_gdb_server() {
-        WATCHING.store(core::ptr::from_ref(engine(Process, WatchTool)?).cast_mut(), Ordering::Relaxed);
+    let emulator: &dyn Emulator = if control::has_gdb_server() {
+        let engine = engine(Process, WatchTool)?;
+        WATCHING.store(core::ptr::from_ref(engine).cast_mut(), Ordering::Relaxed);
+        engine
+    } else if crate::upcalls::functions::is_on() {
+        let engine = engine(Process, CallTool)?;
+        CALLS.store(core::ptr::from_ref(engine).cast_mut(), Ordering::Relaxed);
+        engine
     } else {
-        PLAIN.store(core::ptr::from_ref(engine(Process, Plain)?).cast_mut(), Ordering::Relaxed);
-    }
+        let engine = engine(Process, Plain)?;
+        PLAIN.store(core::ptr::from_ref(engine).cast_mut(), Ordering::Relaxed);
+        engine
+    };
+    EMULATOR.store(Box::into_raw(Box::new(emulator)), Ordering::Relaxed);
     IS_TRANSLATED.store(true, Ordering::Relaxed);
     Ok(())
 }
 
 /// That translator.
 pub(crate) fn emulator() -> &'static dyn Emulator {
-    // SAFETY: the pointers are null, or their engines live for ever.
-    unsafe {
-        match PLAIN.load(Ordering::Relaxed).as_ref() {
-            Some(plain) => plain,
-            None => WATCHING.load(Ordering::Relaxed).as_ref().expect("the process has a translator"),
-        }
-    }
+    // SAFETY: the pointer is null, or a box that is never freed.
+    *unsafe { EMULATOR.load(Ordering::Relaxed).as_ref() }.expect("the process has a translator")
 }
 
 /// Discards the translations of `range`, unless an observer's tool has made them. Must run natively.
 pub(crate) fn flush(range: &Range<u64>) {
     // SAFETY: the pointer is null, or the engine lives for ever.
     unsafe { WATCHING.load(Ordering::Relaxed).as_ref() }.inspect(|engine| _ = engine.flush(range));
+    // SAFETY: as above.
+    unsafe { CALLS.load(Ordering::Relaxed).as_ref() }.inspect(|engine| _ = engine.flush(range));
     // SAFETY: as above.
     unsafe { PLAIN.load(Ordering::Relaxed).as_ref() }.inspect(|engine| _ = engine.flush(range));
 }

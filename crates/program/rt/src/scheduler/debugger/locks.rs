@@ -28,6 +28,13 @@ pub(crate) fn waits_for(object: usize, kind: Kind, pc: usize) {
     }
 }
 
+/// Ends what [`waits_for`] has noted, where no event does.
+pub(crate) fn waits_no_longer() {
+    if super::is_on() {
+        thread::current().serial.view.update(|view| ThreadView { awaited: [0; 4], ..view });
+    }
+}
+
 /// Notes that the calling thread has taken the lock `object`.
 #[inline]
 pub(crate) fn holds(object: usize, kind: Kind, pc: usize) {

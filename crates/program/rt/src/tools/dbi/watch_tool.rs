@@ -6,6 +6,7 @@
 
 use super::heap_watch::{self, SHAPE};
 use crate::state::control;
+use crate::upcalls::functions;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use relive_dbi::{
@@ -21,6 +22,8 @@ const ADDRESS: usize = 0;
 const READS: u32 = 1 << 16;
 const WRITES: u32 = 1 << 17;
 const REPEATS: u32 = 1 << 18;
+/// In place of a shape: the instruction is the entry or the return of an observed function.
+const HOOK: u32 = 1 << 19;
 /// The size that is assumed for `xsave` and its kin.
 const STATE_BYTES: usize = 4096;
 const DIRECTION_FLAG: u64 = 1 << 10;
@@ -115,7 +118,14 @@ fn accessed_range(call: &mut CleanCall<'_>, shape: u32) -> Range<u64> {
 
 impl Tool for WatchTool {
     fn skips(&self, block: &Range<u64>) -> bool {
-        WATCHES.get().next().is_none() && heap_watch::skips(block)
+        WATCHES.get().next().is_none() && heap_watch::skips(block) && !functions::has_hooks(block)
+    }
+
+    fn precede(&self, site: &Site<'_>, insert: &mut Inserter<'_, '_>) {
+        if functions::is_hooked(site.ip()) {
+            insert.code().store_immediate(tool_word(SHAPE), HOOK);
+            insert.clean_call();
+        }
     }
 
     fn instrument(&self, site: &Site<'_>, insert: &mut Inserter<'_, '_>) {
@@ -142,6 +152,9 @@ impl Tool for WatchTool {
 
     fn clean_call(&self, call: &mut CleanCall<'_>) {
         let shape = call.memory().word(SHAPE) as u32;
+        if shape == HOOK {
+            return functions::hook(call.context());
+        }
         if shape == 0 {
             return WANTS_STEP.store(heap_watch::clean_call(call), Relaxed);
         }

@@ -1,0 +1,134 @@
+//! Finds the observed functions in the dynamic symbols and the symbol tables of the mapped files.
+
+use super::table::{self, Function};
+use crate::gate::allocators;
+use crate::gate::observer::Interest;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::ops::Range;
+use relive_patch::analysis::functions::{File, each_function};
+use relive_sys::linux::signal::is_own_code;
+use relive_sys::linux::{maps, syscall};
+
+/// The beginnings of the file names of a shared libc and its dynamic loader.
+const LIBC_FILES: &[&[u8]] = &[b"libc.so", b"libc-2.", b"libpthread", b"ld-linux", b"ld-2.", b"ld-musl", b"libc.musl"];
+/// A file of glibc with pthread functions has one of these, whether it is shared or static.
+const OF_GLIBC: &[&[u8]] = &[b"gnu_get_libc_version", b"__lll_lock_wait", b"__pthread_register_cancel"];
+
+/// The implementation of a function, which decides the layout of its objects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Libc {
+    Glibc,
+    Musl,
+}
+
+/// A mapping of code from a file.
+#[derive(Clone)]
+struct Mapping {
+    range: Range<u64>,
+    is_libc: bool,
+}
+
+pub(super) struct Symbols {
+    /// The mappings that have been searched.
+    mappings: Vec<Mapping>,
+    entries: BTreeMap<u64, (Function, Libc)>,
+    /// A file may have been mapped since the last search.
+    is_stale: bool,
+}
+
+fn overlaps(one: &Range<u64>, other: &Range<u64>) -> bool {
+    one.start < other.end && other.start < one.end
+}
+
+impl Symbols {
+    pub(super) const NONE: Self = Self { mappings: Vec::new(), entries: BTreeMap::new(), is_stale: true };
+
+    pub(super) fn expect_new_file(&mut self) {
+        self.is_stale = true;
+    }
+
+    /// Forgets the files in `range`, because something else is there now.
+    pub(super) fn forget(&mut self, range: &Range<u64>) {
+        for gone in self.mappings.extract_if(.., |mapping| overlaps(&mapping.range, range)) {
+            self.entries.retain(|address, _| !gone.range.contains(address));
+            self.is_stale = true;
+        }
+    }
+
+    fn update(&mut self) {
+        if !core::mem::take(&mut self.is_stale) {
+            return;
+        }
+        let mut new = Vec::new();
+        maps::each_file_of_code(|range, offset, path| {
+            let name = path.rsplit(|&byte| byte == b'/').next().unwrap_or_default();
+            let is_libc = LIBC_FILES.iter().any(|start| name.starts_with(start));
+            let mapping = Mapping { range: range.start as u64..range.end as u64, is_libc };
+            if !is_own_code(range.start) && !self.mappings.iter().any(|known| overlaps(&known.range, &mapping.range)) {
+                new.push((mapping.clone(), offset, path.to_vec()));
+                self.mappings.push(mapping);
+            }
+        });
+        new.iter().for_each(|(mapping, offset, path)| self.search(mapping, *offset, path));
+    }
+
+    /// Adds the functions of the file at `path`, which is mapped from `offset` on.
+    fn search(&mut self, &Mapping { ref range, is_libc }: &Mapping, offset: usize, path: &[u8]) {
+        // The first file of libc is the dynamic loader, which is there from the start.
+        let is_static = !self.mappings.iter().any(|mapping| mapping.is_libc);
+        let Ok(descriptor) = u32::try_from(syscall::open(path, syscall::O_RDONLY)) else { return };
+        // Only the event log needs to know when a mutex's memory is used anew.
+        let of_allocators = if Interest::Operations.is_declared() { allocators::PREFIXES } else { &[] };
+        let (mut found, mut libc, mut has_pthread, mut has_allocator) = (Vec::new(), Libc::Musl, false, false);
+        let prefixes = [table::PREFIXES, OF_GLIBC, of_allocators, allocators::MARKERS].concat();
+        each_function(File::open(descriptor).bytes(), &prefixes, |name, code| {
+            if OF_GLIBC.contains(&name) {
+                libc = Libc::Glibc;
+            }
+            has_pthread |= matches!(name, b"pthread_create" | b"pthread_mutex_lock");
+            has_allocator |= name == b"malloc" || allocators::MARKERS.contains(&name);
+            let name = str::from_utf8(name).unwrap_or_default();
+            let allocator = || allocators::Function::named(name).filter(|_| !of_allocators.is_empty());
+            let address = range.start.wrapping_add(code.start.wrapping_sub(offset) as u64);
+            found
+                .extend(Function::named(name).or_else(|| allocator().map(Function::Allocator)).map(|it| (address, it)));
+        });
+        syscall::close(descriptor);
+        // Any program may have a function `sem_post` or `mi_free` of its own. A sanitizer's wrappers end in libc's.
+        let is_meant = |function| match function {
+            Function::Allocator(_) => has_allocator,
+            _ => has_pthread && (is_libc || is_static),
+        };
+        found.retain(|&(address, function)| range.contains(&address) && is_meant(function));
+        self.entries.extend(found.into_iter().map(|(address, function)| (address, (function, libc))));
+    }
+
+    pub(super) fn has_entry_in(&mut self, block: &Range<u64>) -> bool {
+        self.update();
+        self.entries.range(block.clone()).next().is_some()
+    }
+
+    pub(super) fn entry_at(&self, ip: u64) -> Option<(Function, Libc)> {
+        self.entries.get(&ip).copied()
+    }
+
+    /// Whether any function that synchronises is known.
+    pub(super) fn has_pthread(&mut self) -> bool {
+        self.update();
+        self.entries.values().any(|(function, _)| function.synchronises())
+    }
+
+    fn mapping(&self, address: u64) -> Option<&Mapping> {
+        self.mappings.iter().find(|mapping| mapping.range.contains(&address))
+    }
+
+    pub(super) fn is_code(&self, address: u64) -> bool {
+        self.mapping(address).is_some()
+    }
+
+    /// Whether `address` is in a shared libc or its dynamic loader.
+    pub(super) fn is_in_libc(&self, address: u64) -> bool {
+        self.mapping(address).is_some_and(|mapping| mapping.is_libc)
+    }
+}
