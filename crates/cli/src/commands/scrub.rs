@@ -13,8 +13,8 @@ use std::path::PathBuf;
 #[derive(Debug, Args)]
 #[command(after_help = "It copies standard input to standard output, and puts letters x in place of the secrets that \
 `relive pack` blanks: credentials, the values of variables from 8 bytes on, and the lines and words of private files. \
-These come from the TRACE, which it replays, and from its own environment. Paths and numbers stay, and so does whatever \
-the program has computed from a secret.")]
+These come from the TRACE, which it replays, and from its own environment. Paths stay, and so do a number without its \
+variable's name and whatever the program has computed from a secret.")]
 pub(crate) struct ScrubArgs {
     /// The trace that the text is about: a folder, or a name in the trace folder [default: none]
     trace: Option<PathBuf>,

@@ -71,6 +71,32 @@ fn a_needed_file_is_kept_without_its_credentials() {
 }
 
 #[test]
+fn a_needed_netrc_is_kept_without_its_short_password() {
+    let site = with_test(r#"char word[99]; assert(fscanf(fopen(".netrc", "r"), "machine a password %s", word) != 1);"#);
+    site.run("umask 077; echo 'machine a password m&d;up' >.netrc; relive record -q -o t ./test").expect_code(134);
+    let packed = site.run("relive pack t").expect_code(0);
+    expect_message(&packed, &["kept for the replay: ", "/.netrc"]);
+    expect_message(&packed, &["that took 3 replays"]);
+    assert_eq!([holders(&site, "m&d"), holders(&site, "d;up")], ["", ""]);
+}
+
+#[test]
+fn the_files_of_a_cache_are_kept_together() {
+    let site = Site::new();
+    site.run("umask 077; mkdir cache; for n in $(seq 40); do echo $n >cache/$n; done; echo made-up-1 >own")
+        .expect_code(0);
+    site.write(
+        "test.sh",
+        "read own <own; for n in $(seq 40); do read m <cache/$n; [ $m = $n ] || exit 1; done; exit 3",
+    );
+    site.run("relive record -q -o t sh test.sh").expect_code(3);
+    let packed = site.run("relive pack t").expect_code(0);
+    expect_message(&packed, &["kept for the replay: ", "40 files like /", "/cache/*"]);
+    expect_message(&packed, &["that took 5 replays"]);
+    assert_eq!(holders(&site, "made-up"), "");
+}
+
+#[test]
 fn a_file_that_the_program_has_written_stays() {
     let site = Site::new();
     let script = "umask 077; echo its own text >a; mv a b; cat b; cat older; echo new >older";

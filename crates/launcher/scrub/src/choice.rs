@@ -1,7 +1,7 @@
 //! Chooses the items that a replay needs, in few replays. It knows nothing of traces.
 //!
-//! Most replays need nothing, or only paths and switches, and two trials find that out. Otherwise the items are halved
-//! until each one that is kept has proved necessary (Junker's `QuickXplain`).
+//! Most replays need only paths, switches and perhaps a private file, and two trials find that out. Otherwise the items are
+//! halved until each one that is kept has proved necessary (Junker's `QuickXplain`).
 
 use crate::items::{Class, Item};
 use std::collections::BTreeSet;
@@ -14,8 +14,8 @@ pub(crate) type Set = BTreeSet<usize>;
 pub(crate) enum Check {
     /// A write may differ only in blanked bytes, or if a lenient trial has shown that it depends on a secret.
     Strict,
-    /// A write other than to the session's output may differ in any way. All variables are kept, so only a file or a
-    /// credential can be the cause, as for a signature in a request.
+    /// A write other than to the session's output may differ in any way. The variables that are kept are known to be enough,
+    /// so only a file or a credential can be the cause, as for a signature in a request.
     Lenient,
 }
 
@@ -27,11 +27,11 @@ pub(crate) fn choose<E>(items: &[Item], trial: Trial<'_, E>) -> Result<Set, E> {
     let of =
         |test: &dyn Fn(&Item) -> bool| -> Set { (0..items.len()).filter(|&number| test(&items[number])).collect() };
     let likely = of(&|item| item.is_harmless && item.is_mentioned);
-    if trial(&Set::new(), Check::Strict)? {
-        return Ok(Set::new());
-    }
-    if !likely.is_empty() && trial(&likely, Check::Strict)? {
-        return Ok(likely);
+    let files = &of(&|item| item.class == Class::File) - &likely;
+    if trial(&(&likely | &files), Check::Strict)? {
+        let needed = Search { items, trial, check: Check::Lenient }.needed(&likely, &files)?;
+        let needs_nothing = needed.is_empty() && trial(&Set::new(), Check::Strict)?;
+        return Ok(if needs_nothing { Set::new() } else { &likely | &needed });
     }
     let variables = &of(&|item| item.class == Class::Variable) - &likely;
     let secrets = &of(&|item| item.class != Class::Variable) - &likely;
@@ -82,11 +82,16 @@ impl<E> Search<'_, '_, E> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Class, Item, Set, choose};
+    use super::{BTreeSet, Class, Item, Set, choose};
 
     /// Items 0 to 3 are paths that the program mentions, 4 to 7 other such variables, 8 to 59 further variables, 60 and 61
     /// files, and the rest credentials.
-    fn chosen(passes: impl Fn(&Set) -> bool) -> (Vec<usize>, u32) {
+    fn chosen(passes: impl Fn(&Set) -> bool) -> (Vec<usize>, usize) {
+        chosen_of(70, passes)
+    }
+
+    /// The same for the first items. A trial that is asked for again costs no replay.
+    fn chosen_of(count: usize, passes: impl Fn(&Set) -> bool) -> (Vec<usize>, usize) {
         let item = |number| Item {
             class: [Class::Variable, Class::File, Class::Credential]
                 [usize::from(number >= 60) + usize::from(number >= 62)],
@@ -96,18 +101,19 @@ mod tests {
             is_harmless: number < 4,
             is_mentioned: number < 8,
         };
-        let mut trials = 0;
-        let kept = choose::<()>(&(0..70).map(item).collect::<Vec<_>>(), &mut |kept, _| {
-            trials += 1;
+        let mut trials = BTreeSet::new();
+        let kept = choose::<()>(&(0..count).map(item).collect::<Vec<_>>(), &mut |kept, _| {
+            trials.insert(kept.clone());
             Ok(passes(kept))
         });
-        (kept.unwrap().into_iter().collect(), trials)
+        (kept.unwrap().into_iter().collect(), trials.len())
     }
 
     #[test]
     fn the_usual_cases_take_two_trials_at_most() {
-        assert_eq!(chosen(|_| true), (vec![], 1));
-        assert_eq!(chosen(|kept| kept.contains(&2)), (vec![0, 1, 2, 3], 2));
+        assert_eq!(chosen_of(60, |_| true), (vec![], 2));
+        assert_eq!(chosen_of(60, |kept| kept.contains(&2)), (vec![0, 1, 2, 3], 2));
+        assert_eq!(chosen_of(61, |kept| kept.contains(&60)), (vec![0, 1, 2, 3, 60], 2));
     }
 
     #[test]

@@ -139,6 +139,14 @@ fn is_reference(value: &[u8]) -> bool {
     value.starts_with(b"$") || value.array_windows().any(|pair| [b"${", b"$(", b"{{", b"%s"].contains(&pair))
 }
 
+/// Whether a value has only words such as `pass`, as those in tests and examples do.
+fn is_example(value: &[u8]) -> bool {
+    static EXAMPLE: LazyLock<Regex> = LazyLock::new(|| {
+        regex("(?i)^(?:pass|word|secret|token|user|name|test|dummy|fake|example|foo|bar|my|your|%2[0-9a-f]|[ _-])+$")
+    });
+    EXAMPLE.is_match(value)
+}
+
 /// The credentials in an argument, a variable's value or a private file. In the text of a program, a value without quotes
 /// is an expression.
 pub(crate) fn credentials(text: &[u8], is_program: bool) -> Vec<&[u8]> {
@@ -156,7 +164,7 @@ pub(crate) fn credentials(text: &[u8], is_program: bool) -> Vec<&[u8]> {
         // The value may have assignments of its own.
         start = name.end();
     }
-    found.retain(|value| value.len() >= SHORT_BYTES && !is_reference(value));
+    found.retain(|value| value.len() >= SHORT_BYTES && !is_reference(value) && !is_example(value));
     found
 }
 
@@ -187,14 +195,41 @@ fn has_extension(path: &Path, extensions: &str) -> bool {
     path.extension().is_some_and(|extension| extensions.split(' ').any(|known| extension == known))
 }
 
-/// Whether a file's name says that it holds credentials.
+/// Whether a file's name says that it is a credential, or has some that no rule can tell from the rest.
 pub(crate) fn is_credential_file(path: &Path) -> bool {
-    const NAMES: &str = ".env .netrc .pgpass .npmrc .pypirc .git-credentials .my.cnf .Xauthority credentials credentials.toml \
-                         credentials.json id_rsa id_dsa id_ecdsa id_ed25519 shadow token";
+    const NAMES: &str = ".env .pgpass .git-credentials .Xauthority credentials credentials.toml credentials.json id_rsa \
+                         id_dsa id_ecdsa id_ed25519 shadow token";
     let name = path.file_name().unwrap_or_default();
     NAMES.split(' ').any(|known| name == known)
         || name.as_bytes().starts_with(b".env.")
         || has_extension(path, "key p12 pfx jks keytab")
+}
+
+/// Whether the path of a private file says that it is a credential.
+pub(crate) fn is_private_credential(path: &Path) -> bool {
+    let is_named = path.parent().is_some_and(|folder| folder.ends_with("secrets"))
+        || path.file_stem().is_some_and(|stem| is_named_credential(stem.as_bytes(), b"any-contents"));
+    is_credential_file(path) || is_named && (path.extension().is_none() || has_extension(path, "txt json"))
+}
+
+/// Whether a file's name says that it has credentials among other settings, in a syntax that [`in_settings`] knows.
+pub(crate) fn is_settings_file(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| [".netrc", ".npmrc", ".pypirc", ".my.cnf"].iter().any(|known| name == *known))
+}
+
+/// The credentials in such a file. A value there may have any character, up to the end of its line or word.
+pub(crate) fn in_settings(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    static SETTING: LazyLock<Regex> =
+        LazyLock::new(|| regex(r#"([\w.-]+)[ \t]*[=:][ \t]*([^\n]*\S)|\b(password|account)\s+("[^"\n]*"|\S+)"#));
+    let mut start = 0;
+    let settings = std::iter::from_fn(move || {
+        let (_, [name, value]) = SETTING.captures_at(text, start)?.extract();
+        start = text.subslice_range(name)?.end;
+        Some((name, value))
+    });
+    let is_secret =
+        |name: &[u8], value| is_named_credential(if name == b"account" { b"password" } else { name }, value);
+    settings.filter(move |&(name, value)| is_secret(name, value) && !is_reference(value)).map(|(_, value)| value)
 }
 
 /// Whether a file's name says that an interpreter runs it.
@@ -204,7 +239,7 @@ pub(crate) fn is_program_file(path: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{credentials, in_arguments, is_credential};
+    use super::{credentials, in_arguments, in_settings, is_credential, is_private_credential};
 
     #[test]
     fn variables_are_told_from_settings() {
@@ -237,10 +272,24 @@ mod tests {
         check("OPTIONS=-Dtrust.password=made-up ./test --token other", false, &["made-up", "other"]);
         check(r#"./test --token "$API_TOKEN" --key-file a_file_1 -k test_token x.py"#, false, &[]);
         check("token = self.token\nSECRET_KEY = 'made-up'\n", true, &["made-up"]);
+        check("http://user:pass%20pass@host.invalid password='my_secret'", true, &[]);
         let body = "A".repeat(64);
         check(&format!("-----BEGIN RSA PRIVATE KEY-----\n{body}\n-----END RSA PRIVATE KEY-----"), true, &[&body]);
         let token = format!("ghp_{}", "a".repeat(36));
         check(&format!("using {token}."), true, &[&token]);
+    }
+
+    #[test]
+    fn a_setting_is_secret_to_its_end() {
+        let text = b"registry=https://host.invalid/\n//host.invalid/:_authToken=made up;1\nmachine a login b password\n c&d4 port 1";
+        assert_eq!(in_settings(text).collect::<Vec<_>>(), [&b"made up;1"[..], b"c&d4"]);
+    }
+
+    #[test]
+    fn a_file_is_a_credential_by_its_name() {
+        let is = |path: &str| is_private_credential(path.as_ref());
+        assert!(["/run/secrets/db", "a/db_password", "api-key.txt", "credentials.toml", "token"].into_iter().all(is));
+        assert!(!["token.py", "package.json", ".netrc", "keys", "cache/dc7166bc"].into_iter().any(is));
     }
 
     #[test]

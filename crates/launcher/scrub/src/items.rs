@@ -67,6 +67,33 @@ impl Item {
     }
 }
 
+/// Makes one item of many private files that have the same name, or the same folder and extension. Those are a cache, or a
+/// project that was checked out with the umask 077, and a proof for each would take hundreds of replays.
+pub(crate) fn join_similar_files(mut items: Vec<Item>) -> Vec<Item> {
+    const FILES_MIN: usize = 8;
+    let by_name = |path: &Path| path.file_name().map(|name| format!("named {}", name.display()));
+    let by_folder = |path: &Path| {
+        let extension = path.extension().map_or_default(|extension| format!(".{}", extension.display()));
+        path.parent().map(|folder| format!("like {}/*{extension}", folder.display()))
+    };
+    for what_is_shared in [by_name, by_folder] {
+        let mut groups: BTreeMap<Option<String>, Vec<Item>> = BTreeMap::new();
+        for item in std::mem::take(&mut items) {
+            let may_join = item.class == Class::File && !item.is_harmless;
+            groups.entry(what_is_shared(Path::new(item.name())).filter(|_| may_join)).or_default().push(item);
+        }
+        for (shared, mut group) in groups {
+            if let Some(shared) = shared.filter(|_| group.len() >= FILES_MIN) {
+                let names = vec![(format!("{} files {shared}", group.len()), true)];
+                let places = group.iter().flat_map(|item| &item.places).copied().collect();
+                group = vec![Item { names, places, ..group.swap_remove(0) }];
+            }
+            items.append(&mut group);
+        }
+    }
+    items
+}
+
 /// The items that have been found so far, and the patterns of their copies.
 #[derive(Debug, Default)]
 pub(crate) struct Items {
@@ -190,7 +217,7 @@ impl Items {
             return None;
         }
         let is_program = forms::is_program_file(Path::new(name)) || start.starts_with(b"#!");
-        let class = if forms::is_credential_file(Path::new(name)) { Class::Credential } else { Class::File };
+        let class = if forms::is_private_credential(Path::new(name)) { Class::Credential } else { Class::File };
         let item = self.add(class, name, true);
         (self.all[item].is_harmless, self.all[item].is_mentioned) = (is_program && class == Class::File, is_program);
         if let (false, Ok(text)) =

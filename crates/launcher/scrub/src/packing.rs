@@ -1,6 +1,6 @@
 //! Writes a pack without the secrets that its replay can do without.
 
-use crate::items::{Class, Item, Items};
+use crate::items::{Class, Item, Items, join_similar_files};
 use crate::places::{self, Texts};
 use crate::records::Records;
 use crate::replays::Replays;
@@ -53,6 +53,7 @@ pub fn pack(
     })?;
     let (released, items): (Vec<_>, Vec<_>) =
         items.all.into_iter().filter(|item| !item.places.is_empty()).partition(|item| item.is_released(keep));
+    let items = join_similar_files(items);
     let setting =
         Setting { replays, scratch: scratch.path(), files, recording, observed: &observed, sources, items: &items };
     let mut trials = Trials::new(setting, stage);
@@ -80,12 +81,13 @@ pub fn pack(
 
 /// Fails if there are such credentials, each with its description.
 fn refuse<'a>(folder: &Path, credentials: impl Iterator<Item = (&'a Item, String)>) -> Result<(), Error> {
-    let (labels, names): (Vec<_>, BTreeSet<_>) = credentials.map(|(item, label)| (label, item.name())).unzip();
+    let (labels, names): (BTreeSet<_>, BTreeSet<_>) = credentials.map(|(item, label)| (label, item.name())).unzip();
     let options: Vec<_> = names.into_iter().map(|name| format!("--keep {}", shell::word(name.as_ref()))).collect();
     if labels.is_empty() {
         return Ok(());
     }
-    Err(Error::Needs { folder: folder.to_owned(), credentials: labels.join(", and "), options: options.join(" ") })
+    let credentials = Vec::from_iter(labels).join(", and ");
+    Err(Error::Needs { folder: folder.to_owned(), credentials, options: options.join(" ") })
 }
 
 /// A file of the `copy` as the user knows it.

@@ -2,7 +2,7 @@
 
 use crate::Error;
 use crate::records::Log;
-use relive_processes::launch::Runtime;
+use relive_processes::launch::{Runtime, signals};
 use relive_processes::private_folder;
 use relive_session::replay::{Allow, Ending, Policy, Replayed, Replayer};
 use relive_trace::call_log::ALL_CALLS;
@@ -31,6 +31,11 @@ pub(crate) struct Logged {
     /// How the replay has diverged, if it has.
     pub(crate) divergence: Option<String>,
     replayed: Replayed,
+}
+
+/// A signal that arrives while a replay begins or diverges does not show in its ending.
+fn go_on() -> Result<(), Error> {
+    signals::request_to_end().map_or(Ok(()), |signal| Err(Error::Interrupted(signal)))
 }
 
 impl<'a> Replays<'a> {
@@ -62,7 +67,9 @@ impl<'a> Replays<'a> {
         instrument.output = Some(Arc::new(File::options().write(true).open("/dev/null")?));
         self.count.update(|count| count + 1);
         let _watcher = (self.watch)(&replayer, self.count());
+        go_on()?;
         let replayed = replayer.run(&Policy::Timestamps, None)?;
+        go_on()?;
         let log = Log::open(&path)?;
         fs::remove_file(path)?;
         if !replayed.has_whole_call_log {

@@ -83,15 +83,25 @@ pub(crate) fn of_inputs(items: &mut Items, files: &Files, sources: &Sources) -> 
             }
         }
         let is_program = named.path.as_deref().is_some_and(forms::is_program_file);
-        let is_suspect = origin.is_some() || named.path.as_deref().is_some_and(forms::is_credential_file);
+        let has_settings = named.path.as_deref().is_some_and(forms::is_settings_file);
+        let is_suspect =
+            origin.is_some() || has_settings || named.path.as_deref().is_some_and(forms::is_credential_file);
         for text in source.reads.values() {
             files.each_window(text, |window| {
-                let found = if is_suspect {
-                    forms::credentials(&window.bytes, is_program)
-                } else {
-                    forms::tokens(&window.bytes).collect()
-                };
-                found.into_iter().for_each(|text| _ = items.add_credential(text, &name, false));
+                let bytes = &window.bytes[..];
+                let mut found =
+                    if is_suspect { forms::credentials(bytes, is_program) } else { forms::tokens(bytes).collect() };
+                if has_settings {
+                    found.extend(forms::in_settings(bytes));
+                }
+                for text in found {
+                    // A short password is not searched for in files, so this place may be its only one.
+                    if let Some((item, range)) =
+                        items.add_credential(text, &name, false).zip(bytes.subslice_range(text))
+                    {
+                        items.all[item].places.extend(window.places(range.into()));
+                    }
+                }
             })?;
         }
     }

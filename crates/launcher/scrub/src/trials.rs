@@ -46,8 +46,8 @@ pub(crate) struct Trials<'a> {
     passed: BTreeMap<Set, Changes>,
     /// With the number of excused writes at that time.
     failed: BTreeSet<(Set, usize)>,
-    /// The changes with which the last replay has matched, without any write that differed.
-    verified: Option<Changes>,
+    /// The changes with which a replay has matched, without any write that differed.
+    verified: Vec<Changes>,
 }
 
 /// The ranges in which two writes differ. A secret may have a few of the letters that replace it.
@@ -88,7 +88,7 @@ impl<'a> Trials<'a> {
             excused: BTreeSet::new(),
             passed: BTreeMap::new(),
             failed: BTreeSet::new(),
-            verified: None,
+            verified: Vec::new(),
         }
     }
 
@@ -117,8 +117,11 @@ impl<'a> Trials<'a> {
             return Ok(false);
         }
         let changes = self.passed[kept].clone();
-        Ok(self.verified.as_ref() == Some(&changes)
-            || self.replay(&changes)?.is_some_and(|log| log.entries().next().is_none()))
+        if self.verified.contains(&changes) {
+            self.stage.apply(&changes)?;
+            return Ok(true);
+        }
+        Ok(self.replay(&changes)?.is_some_and(|log| log.entries().next().is_none()))
     }
 
     /// Returns the log of the writes that differ, or `None` after a divergence.
@@ -126,7 +129,7 @@ impl<'a> Trials<'a> {
         self.stage.apply(changes)?;
         let Logged { log, divergence, .. } =
             self.setting.replays.run(self.stage.folder, self.setting.scratch, MISMATCHES)?;
-        self.verified = (divergence.is_none() && log.entries().next().is_none()).then(|| changes.clone());
+        self.verified.extend((divergence.is_none() && log.entries().next().is_none()).then(|| changes.clone()));
         Ok(divergence.is_none().then_some(log))
     }
 

@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use std::cell::Cell;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 
 /// The signals that terminate a program by default and that users commonly send.
 const BLOCKED: [Signal; 6] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
@@ -36,11 +36,16 @@ const TERMINATING: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal
 /// program.
 const FROM_KERNEL: i32 = 0x80;
 
-static IS_ASKED_TO_END: AtomicBool = AtomicBool::new(false);
+static REQUEST_TO_END: AtomicI32 = AtomicI32::new(0);
 
-/// Whether any guard has read a termination signal. A command with several stages then starts no further one.
+/// The last termination signal that any guard has read. A command with several stages then starts no further one.
+pub fn request_to_end() -> Option<i32> {
+    Some(REQUEST_TO_END.load(Relaxed)).filter(|&number| number != 0)
+}
+
+/// Whether there is a [`request_to_end`].
 pub fn is_asked_to_end() -> bool {
-    IS_ASKED_TO_END.load(Relaxed)
+    request_to_end().is_some()
 }
 
 thread_local! {
@@ -131,7 +136,7 @@ impl BlockedSignals {
             self.last.set(Some(number));
             if TERMINATING.map(Signal::as_raw).contains(&number) && self.ignored & bit_of(number) == 0 {
                 self.termination_signal.set(Some(number));
-                IS_ASKED_TO_END.store(true, Relaxed);
+                REQUEST_TO_END.store(number, Relaxed);
             }
             if code != FROM_KERNEL && !is_descendant(sender) {
                 numbers.push(number);
