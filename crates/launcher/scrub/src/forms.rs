@@ -50,7 +50,7 @@ static IN_CONTEXT: LazyLock<Regex> = LazyLock::new(|| {
 /// A name and its value: `NAME=VALUE`, `"name": "value"`, `--name value`, or `password value` as in `.netrc`.
 static ASSIGNMENT: LazyLock<Regex> = LazyLock::new(|| {
     regex(
-        r#"(?:([A-Za-z_][\w.-]*)["']?[ \t]*[=:][ \t]*|(?:^|\s)--?([A-Za-z][\w-]+) +|\b(password)[ \t]+)(?:"([^"\n]*)"|'([^'\n]*)'|([^\s\x00"'&;,=-][^\s\x00"'&;,]*))"#,
+        r#"(?:([A-Za-z_][\w.-]*)["']?[ \t]*[=:][ \t]*|(?:^|\s)--?([A-Za-z][\w-]+) +|\b(?:login|machine)\s+\S+\s+(password)[ \t]+)(?:"([^"\n]*)"|'([^'\n]*)'|([^\s\x00"'&;,=-][^\s\x00"'&;,]*))"#,
     )
 });
 

@@ -83,14 +83,16 @@ pub(crate) fn of_inputs(items: &mut Items, files: &Files, sources: &Sources) -> 
             }
         }
         let is_program = named.path.as_deref().is_some_and(forms::is_program_file);
-        let has_settings = named.path.as_deref().is_some_and(forms::is_settings_file);
-        let is_suspect =
-            origin.is_some() || has_settings || named.path.as_deref().is_some_and(forms::is_credential_file);
+        let given = named.path.as_deref().filter(|_| !named.is_own);
+        let has_settings = given.is_some_and(forms::is_settings_file);
+        let is_suspect = origin.is_some() || has_settings || given.is_some_and(forms::is_credential_file);
         for text in source.reads.values() {
             files.each_window(text, |window| {
                 let bytes = &window.bytes[..];
+                // In binary data, such as compiled code, a name is followed by anything.
+                let has_names = is_suspect && !bytes.contains(&0);
                 let mut found =
-                    if is_suspect { forms::credentials(bytes, is_program) } else { forms::tokens(bytes).collect() };
+                    if has_names { forms::credentials(bytes, is_program) } else { forms::tokens(bytes).collect() };
                 if has_settings {
                     found.extend(forms::in_settings(bytes));
                 }
