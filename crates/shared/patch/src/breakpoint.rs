@@ -28,6 +28,7 @@ use crate::rewrite::taken;
 use crate::syscalls::LOW_STUBS_END;
 use core::ops::Range;
 use relive_sys::image::address_map::{PROGRAM, STUB_AREA};
+use relive_sys::linux::confinement;
 use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::signal::Context;
 use relive_sys::linux::syscall::number::{MMAP, MPROTECT};
@@ -279,13 +280,14 @@ pub unsafe fn write_protected(pc: usize, bytes: &[u8]) -> bool {
 
 /// Writes through `/proc/self/mem`, because the code is not writable.
 fn write_code(pc: usize, bytes: &[u8]) -> bool {
-    let fd = syscall::open(b"/proc/self/mem\0", syscall::O_RDWR);
-    if fd < 0 {
-        return false;
-    }
+    let is_kept = confinement::is_confined();
+    let open = || u32::try_from(syscall::open(b"/proc/self/mem\0", syscall::O_RDWR)).ok();
+    let Some(fd) = (if is_kept { confinement::own_memory() } else { open() }) else { return false };
     // SAFETY: `bytes` is readable; the caller is responsible for the target.
-    let written = unsafe { syscall::write_at(fd as u32, bytes.as_ptr().addr(), bytes.len(), pc as u64) };
-    syscall::close(fd as u32);
+    let written = unsafe { syscall::write_at(fd, bytes.as_ptr().addr(), bytes.len(), pc as u64) };
+    if !is_kept {
+        syscall::close(fd);
+    }
     tell_translator(pc..pc + bytes.len());
     written == bytes.len() as isize
 }

@@ -2,6 +2,7 @@
 
 pub mod action;
 pub mod clock;
+pub mod confinement;
 pub mod constants;
 pub mod copy_file;
 pub mod decimal;

@@ -204,6 +204,9 @@ pub struct Control {
     pub lines: [SharedLine; SHARED_LINES],
     /// The launcher's descriptor of the memory that backs all shared file mappings (replay).
     pub pool: u32,
+    /// In a confined replay, the inherited socket on which the launcher takes requests; otherwise 0. Such a replay has
+    /// also inherited the launcher's descriptors that this block names, under the same numbers.
+    pub requests: u32,
     /// Files that are mapped `MAP_SHARED` and writable.
     pub files: [SharedFile; SHARED_FILES],
     /// Results of scanning code for system calls.

@@ -11,11 +11,14 @@
 //! A trailing `g` in `OPTIONS` means that a debugger started the starter. Then a list of variable names, ended by `--`,
 //! precedes `FILE`, and the values of those variables are the entries of the program's environment. The debugger also
 //! adds one word after `argv[0]`, which is dropped.
+//!
+//! The first process of a confined replay has a further word before `OPTIONS`: see [`confinement::ARGUMENT`].
 
 use crate::fail;
 use crate::scratch::Scratch;
 use core::ffi::{CStr, c_char};
 use relive_sys::image::address_map;
+use relive_sys::linux::confinement::{self, Closing};
 use relive_sys::linux::constants::{AT_EXECFN, PAGE};
 use relive_sys::linux::signal::inherited::Signals;
 
@@ -86,6 +89,22 @@ pub(crate) unsafe fn copy(passed: *const usize, scratch: &mut Scratch) -> *mut u
     }
 }
 
+/// Confines this process if the first of the `words` says so. Returns the other words.
+///
+/// # Safety
+/// The words must be C strings, and the starter must not have opened a file yet.
+unsafe fn confine(words: &mut [Text]) -> &mut [Text] {
+    // SAFETY: guaranteed by the caller.
+    unsafe {
+        let described = words.first().and_then(|&word| confinement::description_in(CStr::from_ptr(word).to_bytes()));
+        let Some(description) = described else { return words };
+        if let Err(error) = confinement::enter(description, Closing::Now) {
+            fail(c"the replay", "the kernel refuses to confine it", error);
+        }
+    }
+    &mut words[1..]
+}
+
 /// Locates the environment and the auxiliary vector, which follow the arguments.
 unsafe fn tables(passed: *const usize) -> (*const Text, *const [usize; 2]) {
     // SAFETY: guaranteed by the caller.
@@ -100,7 +119,7 @@ unsafe fn tables(passed: *const usize) -> (*const Text, *const [usize; 2]) {
 }
 
 impl Passed {
-    /// Parses the command line, and exits with a message if it is malformed.
+    /// Parses the command line and enters the confinement that it names. Exits with a message if it is malformed.
     ///
     /// # Safety
     /// `passed` must be a result of [`copy`].
@@ -111,7 +130,8 @@ impl Passed {
             let count = (auxiliary.addr() - environment.addr()) / size_of::<usize>() - 1;
             let environment = core::slice::from_raw_parts(environment, count);
             let words = core::slice::from_raw_parts_mut(passed.add(1).cast::<Text>(), *passed);
-            let [_, options, rest @ ..] = words else { usage() };
+            let [_, words @ ..] = words else { usage() };
+            let [options, rest @ ..] = confine(words) else { usage() };
             let starter = address_map::find(auxiliary, AT_EXECFN).map_or(c"", |name| CStr::from_ptr(name as Text));
             let options = CStr::from_ptr(*options);
             let Options { random, stack, signals, filter_count, needs_replay, debugger } =

@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 use core::sync::atomic::{AtomicU64, Ordering};
 use relive_rt::state::{control, thread};
+use relive_sys::linux::confinement::{self, Request};
 use relive_sys::linux::constants::neg_errno::EINTR;
 use relive_sys::linux::{fd_passing, syscall};
 use relive_trace::races::queries::{END, HEADER_WORDS, NO_LINES, SOCKET};
@@ -30,6 +31,10 @@ pub(super) fn ask(header: [u64; HEADER_WORDS], path: &[u8]) -> Option<Vec<u64>> 
 }
 
 fn send(query: &[u8]) -> Option<u32> {
+    if confinement::is_confined() {
+        // If this fails, the answer is empty.
+        return confinement::request(Request::Queries).inspect(|&socket| _ = fd_passing::send(socket, query));
+    }
     // The folder's path may be too long for a socket address.
     let folder = u32::try_from(syscall::open(&[control::races_folder(), &[0]].concat(), syscall::O_RDONLY)).ok()?;
     let socket = fd_passing::send_request(alloc::format!("/proc/thread-self/fd/{folder}/{SOCKET}").as_bytes(), query);

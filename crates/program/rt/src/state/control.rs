@@ -216,6 +216,7 @@ pub fn attach(path: &CStr, has_link: bool) -> Result<mode_of_session::SessionMod
     syscall::close(fd as u32);
     let control = mapped?;
     CONTROL.store(control, Ordering::Release);
+    relive_sys::linux::confinement::set_socket(control_block().requests);
     fence::register();
     let mode = mode_of_session::of(control_block())?;
     if has_flag(flag::ENVIRONMENT) && valgrind::is_emulating() {

@@ -3,7 +3,7 @@
 use super::control;
 use crate::state::control::Mode;
 use core::ffi::CStr;
-use relive_sys::linux::decimal;
+use relive_sys::linux::{confinement, decimal};
 use relive_trace::opened::OPENED;
 
 /// Concatenates `parts` into a C string in `into`. Returns `None` if they do not fit.
@@ -59,14 +59,17 @@ impl Path {
         Self::of_launcher(control::control_block().pool)
     }
 
-    /// The file that the launcher has open as `fd`.
+    /// The file that the launcher has open as `fd`. A confined process has inherited it.
     pub(crate) fn of_launcher(fd: u32) -> Self {
-        let control = control::control_block();
         let mut path = Self { bytes: [0; 4200], len: 0 };
-        for (part, number) in [(&b"/proc/"[..], control.launcher), (b"/fd/", fd)] {
-            path.push(part);
-            path.decimal(number, 1);
+        path.push(b"/proc/");
+        if confinement::is_confined() {
+            path.push(b"thread-self");
+        } else {
+            path.decimal(control::control_block().launcher, 1);
         }
+        path.push(b"/fd/");
+        path.decimal(fd, 1);
         path.push(b"\0");
         path
     }

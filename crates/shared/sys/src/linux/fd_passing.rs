@@ -4,9 +4,12 @@
 //! permissions, and no inherited descriptor that the program might close.
 
 use crate::linux::constants::neg_errno::EINTR;
-use crate::linux::syscall::number::{CONNECT, GETSOCKOPT, RECVMSG, SENDTO, SOCKET};
+use crate::linux::syscall::number::{CONNECT, GETSOCKOPT, RECVMSG, SENDMSG, SENDTO, SOCKET, SOCKETPAIR};
 use crate::linux::syscall::{self, syscall6};
 
+const AF_UNIX: usize = 1;
+const SOCK_STREAM_CLOEXEC: usize = 1 | 0o2_000_000;
+const MSG_NOSIGNAL: usize = 0x4000;
 const SOL_SOCKET: i32 = 1;
 const SCM_RIGHTS: i32 = 1;
 
@@ -45,6 +48,20 @@ struct Message {
     flags: i32,
 }
 
+impl Message {
+    fn new(iov: *const IoVec, passed: *mut FdControlMessage) -> Self {
+        Self {
+            name: 0,
+            name_length: 0,
+            iovs: iov.expose_provenance(),
+            iov_count: 1,
+            control: passed.expose_provenance(),
+            control_length: size_of::<FdControlMessage>(),
+            flags: 0,
+        }
+    }
+}
+
 /// Sends `request` to the process `owner`, which listens on the abstract socket `name`, and returns the descriptor it
 /// replies with, close-on-exec. `None` if it sends none, or if another process listens there.
 pub fn request_fd(name: &[u8], owner: u32, request: &[u8]) -> Option<u32> {
@@ -52,6 +69,29 @@ pub fn request_fd(name: &[u8], owner: u32, request: &[u8]) -> Option<u32> {
     let sent = connect(socket, 1, name) && listener(socket) == Some(owner) && send(socket, request);
     let got = if sent { receive(socket) } else { None };
     syscall::close(socket);
+    got
+}
+
+/// Like [`request_fd`], through a connected socket that other processes share. So that each gets its own reply, the
+/// request carries one end of a new pair of sockets.
+pub fn request_fd_through(shared: u32, request: &[u8]) -> Option<u32> {
+    let mut ends = [0u32; 2];
+    // SAFETY: the kernel writes two descriptors.
+    if unsafe { syscall6(SOCKETPAIR, AF_UNIX, SOCK_STREAM_CLOEXEC, 0, ends.as_mut_ptr().expose_provenance(), 0, 0) }
+        != 0
+    {
+        return None;
+    }
+    let iov = IoVec { base: request.as_ptr().expose_provenance(), length: request.len() };
+    let length = core::mem::offset_of!(FdControlMessage, descriptor) + size_of::<i32>();
+    let mut passed = FdControlMessage { length, level: SOL_SOCKET, kind: SCM_RIGHTS, descriptor: ends[1] as i32 };
+    let message = Message::new(&raw const iov, &raw mut passed);
+    let from = (&raw const message).expose_provenance();
+    // SAFETY: the message points to the request and to a local with one descriptor.
+    let sent = retry_on_eintr(|| unsafe { syscall6(SENDMSG, shared as usize, from, MSG_NOSIGNAL, 0, 0, 0) });
+    syscall::close(ends[1]);
+    let got = if sent > 0 { receive(ends[0]) } else { None };
+    syscall::close(ends[0]);
     got
 }
 
@@ -66,8 +106,6 @@ pub fn send_request(path: &[u8], request: &[u8]) -> Option<u32> {
 }
 
 fn new_socket() -> Option<u32> {
-    const AF_UNIX: usize = 1;
-    const SOCK_STREAM_CLOEXEC: usize = 1 | 0o2_000_000;
     // SAFETY: no pointers.
     u32::try_from(unsafe { syscall6(SOCKET, AF_UNIX, SOCK_STREAM_CLOEXEC, 0, 0, 0, 0) }).ok()
 }
@@ -94,8 +132,7 @@ fn connect(socket: u32, zeros: usize, name: &[u8]) -> bool {
 }
 
 /// Sends the request without raising `SIGPIPE` if the peer has closed.
-fn send(socket: u32, request: &[u8]) -> bool {
-    const MSG_NOSIGNAL: usize = 0x4000;
+pub fn send(socket: u32, request: &[u8]) -> bool {
     let (from, length) = (request.as_ptr().addr(), request.len());
     // SAFETY: `request` is readable for its length.
     retry_on_eintr(|| unsafe { syscall6(SENDTO, socket as usize, from, length, MSG_NOSIGNAL, 0, 0) }) == length as isize
@@ -117,15 +154,7 @@ fn receive(socket: u32) -> Option<u32> {
     let mut byte = 0u8;
     let iov = IoVec { base: (&raw mut byte).addr(), length: 1 };
     let mut passed = FdControlMessage { length: 0, level: 0, kind: 0, descriptor: -1 };
-    let mut message = Message {
-        name: 0,
-        name_length: 0,
-        iovs: (&raw const iov).addr(),
-        iov_count: 1,
-        control: (&raw mut passed).addr(),
-        control_length: size_of::<FdControlMessage>(),
-        flags: 0,
-    };
+    let mut message = Message::new(&raw const iov, &raw mut passed);
     let into = (&raw mut message).addr();
     // SAFETY: the message points to locals with space for one byte and one descriptor.
     let got = retry_on_eintr(|| unsafe { syscall6(RECVMSG, socket as usize, into, MSG_CMSG_CLOEXEC, 0, 0, 0) });

@@ -16,7 +16,8 @@ pub use bpf::{Instruction, is_valid};
 pub const PR_SET_SECCOMP: usize = 22;
 /// `si_code` of the signal that a filter raises.
 const SYS_SECCOMP: i32 = 1;
-const AUDIT_ARCH_X86_64: u32 = 0xC000_003E;
+/// The [`Call::architecture`] of the 64-bit and x32 ABIs.
+pub const AUDIT_ARCH_X86_64: u32 = 0xC000_003E;
 /// The actions, in the upper half of a filter's result. The smallest as a signed number wins.
 const KILL_PROCESS: u32 = 0x8000;
 const KILL_THREAD: u32 = 0;

@@ -7,6 +7,7 @@ use crate::state::thread::{self, Peer, Thread};
 use crate::state::{checked_memory, control};
 use core::sync::atomic::Ordering::Relaxed;
 use core::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicUsize};
+use relive_sys::linux::confinement::{self, Request};
 use relive_sys::linux::constants::{PAGE, PR_SET_NAME};
 use relive_sys::linux::syscall::number::{CLONE, CLONE3, CLOSE, GETTID, OPEN, OPENAT, PRCTL, SET_TID_ADDRESS, WRITE};
 use relive_sys::linux::syscall::{self, O_WRONLY};
@@ -130,8 +131,14 @@ fn rename(is_meant: impl Fn(Peer<'_>) -> bool, name: [u8; THREAD_NAME_BYTES]) {
 
 /// Under ptrace, names the thread of this process that has the kernel's id `tid`, if there is one.
 fn tell_kernel(tid: u32, name: &[u8; THREAD_NAME_BYTES]) {
+    let open = || {
+        if confinement::is_confined() {
+            return confinement::request(Request::ThreadName(tid));
+        }
+        u32::try_from(syscall::open(Path::thread_name(tid).as_bytes(), O_WRONLY)).ok()
+    };
     if control::has_flag(flag::DEBUGGER)
-        && let Ok(file) = u32::try_from(syscall::open(Path::thread_name(tid).as_bytes(), O_WRONLY))
+        && let Some(file) = open()
     {
         syscall::write(file, name);
         syscall::close(file);
