@@ -1,10 +1,11 @@
 // Runs a command under a restriction that some machines have.
 //
-// usage: restricted execmem|readv|writev|old COMMAND [ARGUMENT...]
+// usage: restricted execmem|readv|writev|old|landlock COMMAND [ARGUMENT...]
 //
 //   execmem        No memory becomes executable, as with MemoryDenyWriteExecute= of systemd before Linux 6.3.
 //   readv, writev  process_vm_readv or process_vm_writev is refused, as in some containers.
 //   old            There is no Syscall User Dispatch, as before Linux 5.11.
+//   landlock       There is no Landlock, as before Linux 5.13.
 
 #include <errno.h>
 #include <linux/filter.h>
@@ -17,7 +18,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-enum { SET_SYSCALL_USER_DISPATCH = 59 };
+enum { SET_SYSCALL_USER_DISPATCH = 59, LANDLOCK_CREATE_RULESET = 444 };
 
 // Makes `call` fail with `error` if the bits `mask` of one of its arguments equal `value`.
 static int refuse(unsigned call, unsigned argument, unsigned mask, unsigned value, unsigned error)
@@ -40,6 +41,8 @@ static int restrict_to(const char *name)
     if (strcmp(name, "execmem") == 0)
         return refuse(SYS_mprotect, 2, PROT_EXEC, PROT_EXEC, EPERM)
             || refuse(SYS_mmap, 2, PROT_EXEC | PROT_WRITE, PROT_EXEC | PROT_WRITE, EPERM);
+    if (strcmp(name, "landlock") == 0)
+        return refuse(LANDLOCK_CREATE_RULESET, 0, 0, 0, ENOSYS);
     if (strcmp(name, "old") == 0)
         return refuse(SYS_prctl, 0, ~0u, SET_SYSCALL_USER_DISPATCH, EINVAL);
     return refuse(strcmp(name, "readv") == 0 ? SYS_process_vm_readv : SYS_process_vm_writev, 0, 0, 0, EPERM);

@@ -20,12 +20,23 @@ pub(crate) struct Permissions {
     /// relive first names the files that it may replace.
     #[arg(long)]
     pub(crate) run_again: bool,
+    #[command(flatten)]
+    pub(crate) trust: Trust,
+}
+
+/// The option of every command that replays a packed trace.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub(crate) struct Trust {
+    /// Replay a packed trace even if this kernel cannot confine its programs, which then have all your rights
+    #[arg(long = "allow-unconfined")]
+    pub(crate) unconfined: bool,
 }
 
 impl Permissions {
     /// What a replay of the recorded build may do. `processor` stands for `--allow-processor`.
     pub(crate) fn allow(self, processor: bool) -> Allow {
-        Allow { rebuilt: false, processor, other_data: self.other_data, run_again: self.run_again }
+        let Self { other_data, run_again, trust: Trust { unconfined } } = self;
+        Allow { rebuilt: false, processor, other_data, run_again, unconfined }
     }
 }
 

@@ -31,8 +31,9 @@ const FOLDERS: &[(&str, Group, &str)] = &[
     (
         "crates/launcher/",
         Group::Launcher,
-        "spool libc-table go-tables debuginfo sources processes languages race-reports timeline store binaries control-block \
-         library-session mpi session checkpoints analyses why search scrub logpoints dump runners hunt json gdb",
+        "spool libc-table go-tables debuginfo sources processes confinement languages race-reports timeline store binaries \
+         control-block library-session mpi session checkpoints analyses why search scrub logpoints dump runners hunt \
+         json gdb",
     ),
     ("crates/", Group::Launcher, "cli"),
     ("crates/dev/", Group::Development, "testing-macro testing"),

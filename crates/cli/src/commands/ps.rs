@@ -1,5 +1,6 @@
 //! `relive ps`: lists the tree of a recording's processes.
 
+use crate::flags::Trust;
 use crate::open::{self, Needs};
 use crate::output::{self, Align};
 use crate::{embedded, exit, message};
@@ -31,6 +32,8 @@ pub(crate) struct PsArgs {
     /// Run nothing of the trace, and show the other programs without their arguments
     #[arg(long)]
     no_replay: bool,
+    #[command(flatten)]
+    trust: Trust,
     /// Print a JSON array
     #[arg(long)]
     json: bool,
@@ -64,8 +67,8 @@ fn rows(recording: &Recording, folder: &Path) -> Vec<Row> {
 }
 
 /// Replays for the arguments of the programs. Returns the signal with which the user has interrupted that, if any.
-fn add_arguments(rows: &mut [Row], folder: &Path) -> Result<Option<i32>> {
-    let mut replayer = Replayer::open(folder, &embedded::runtime()?, Allow::default())?;
+fn add_arguments(rows: &mut [Row], folder: &Path, Trust { unconfined }: Trust) -> Result<Option<i32>> {
+    let mut replayer = Replayer::open(folder, &embedded::runtime()?, Allow { unconfined, ..Allow::default() })?;
     let logs = EventLogs::create(folder)?;
     let ending = collect_events(&mut replayer, &logs)?;
     let found: BTreeMap<_, _> = logged_replay(&replayer, &logs, None)?.arguments();
@@ -104,7 +107,7 @@ pub(super) fn run(options: &PsArgs) -> Result<u8> {
     let mut status = 0;
     // Without recorded inputs, a replay would have effects.
     if rows.len() > 1 && recording.manifest.environment_recorded && !options.no_replay {
-        match add_arguments(&mut rows, &folder) {
+        match add_arguments(&mut rows, &folder, options.trust) {
             Ok(signal) => status = signal.map_or(0, exit::of_signal),
             Err(error) => message::say(format_args!("some arguments are unknown: {error:#}")),
         }

@@ -51,7 +51,8 @@ fn with_consent(folder: &Path, options: &ReplayArgs) -> Result<ReplayArgs> {
                 folder.display()
             );
         }
-        manifest.is_order_only()
+        // The manifest of a packed trace tells of its author's choice.
+        manifest.is_order_only() && !relive_store::packed::is_unpacked(folder)
     } else {
         is_library(folder)
     };

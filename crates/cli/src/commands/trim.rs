@@ -1,6 +1,6 @@
 //! `relive trim`: makes a short trace from the end of a long one.
 
-use crate::flags::positive_time;
+use crate::flags::{Trust, positive_time};
 use crate::open::{self, Needs};
 use crate::recorder::create_named;
 use crate::{embedded, exit, message, missing, output};
@@ -32,6 +32,8 @@ pub(crate) struct TrimArgs {
     /// Replay even if this CPU lacks features of the CPU that made the recording
     #[arg(long)]
     allow_processor: bool,
+    #[command(flatten)]
+    trust: Trust,
     /// Print only errors
     #[arg(short, long)]
     quiet: bool,
@@ -40,7 +42,7 @@ pub(crate) struct TrimArgs {
 /// Writes the new trace and returns the exit status.
 pub(super) fn run(options: &TrimArgs) -> Result<u8> {
     let folder = open::select(open::find_to_replay(options.trace.as_deref())?, None, Needs::Recorded)?;
-    let allow = Allow { processor: options.allow_processor, ..Allow::default() };
+    let allow = Allow { processor: options.allow_processor, unconfined: options.trust.unconfined, ..Allow::default() };
     let replayer = Replayer::open(&folder, &embedded::runtime()?, allow)?;
     let replayer = if options.quiet { replayer } else { replayer.showing_progress(message::status) };
     let signals = DeferredSignals::new()?;

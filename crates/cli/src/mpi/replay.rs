@@ -34,6 +34,7 @@ impl JobReplayOptions {
             (self.verbose, "--verbose"),
             (self.allow.other_data, "--allow-other-data"),
             (self.allow.run_again, "--run-again"),
+            (self.allow.unconfined, "--allow-unconfined"),
             (output == Output::Hidden, "--quiet"),
         ];
         flags.into_iter().filter(|(is_given, _)| *is_given).map(|(_, flag)| flag.into())

@@ -4,7 +4,7 @@
 
 use super::TimelineArgs;
 use super::trace::Trace;
-use crate::flags::Permissions;
+use crate::flags::{Permissions, Trust};
 use crate::{embedded, message, output};
 use anyhow::Result;
 use relive_analyses::logical;
@@ -128,7 +128,8 @@ pub(crate) fn report(folder: &Path, allow: Allow) -> Result<Report> {
 }
 
 fn timeline(folder: &Path, allow: Allow) -> Result<Timeline> {
-    let permissions = Permissions { other_data: allow.other_data, run_again: allow.run_again };
+    let trust = Trust { unconfined: allow.unconfined };
+    let permissions = Permissions { other_data: allow.other_data, run_again: allow.run_again, trust };
     let options =
         TimelineArgs { quiet: true, allow_processor: allow.processor, permissions, ..TimelineArgs::default() };
     options.build(folder, false)

@@ -7,6 +7,7 @@ mod added_prints;
 mod addresses;
 mod bracketed;
 mod changed_binaries;
+mod confinement;
 mod debug_log;
 mod deferred_eintr;
 mod divergent_output;

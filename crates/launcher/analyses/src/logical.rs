@@ -24,6 +24,7 @@ use relive_trace::recording::Recording;
 use std::fs::File;
 use std::io;
 use std::path::Path;
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 /// The search for the holders of locks may take as long as the replay, plus this. After that the holders silently stay
@@ -96,7 +97,7 @@ fn id_in_glibc(halt: &Halt, index: u32) -> Option<u32> {
 }
 
 struct View<'a> {
-    recording: &'a Recording,
+    replayer: &'a Replayer,
     halt: &'a Halt,
 }
 
@@ -115,7 +116,11 @@ impl Halted for View<'_> {
     }
 
     fn write_core(&self, path: &Path) -> io::Result<()> {
-        core_file::write(self.halt, &identity(self.recording, self.halt), &[], &File::create_new(path)?)
+        core_file::write(self.halt, &identity(self.replayer.recording(), self.halt), &[], &File::create_new(path)?)
+    }
+
+    fn start_tool(&self, tool: &mut Command, home: &Path, scratch: &Path) -> io::Result<Child> {
+        self.replayer.start_tool(tool, home, scratch)
     }
 }
 
@@ -131,7 +136,7 @@ impl Halted for OnlyMemory<'_> {
 impl View<'_> {
     fn native(&self, thread: &Thread) -> NativeThread {
         NativeThread {
-            name: format!("thread {}", self.recording.name(thread.index)),
+            name: format!("thread {}", self.replayer.recording().name(thread.index)),
             registers: PRESERVED.map(|index| thread.context[index]),
             fs_base: thread.fs_base,
             ..NativeThread::default()
@@ -141,7 +146,7 @@ impl View<'_> {
 
 /// Reads the logical threads of one process, at any of its moments.
 pub struct Reader<'a> {
-    recording: &'a Recording,
+    replayer: &'a Replayer,
     image: Image,
     runtime: Runtime,
 }
@@ -150,11 +155,10 @@ pub struct Reader<'a> {
 impl<'a> Reader<'a> {
     /// Finds the runtime that the process has now. `None` if it has none.
     pub fn find(replayer: &'a Replayer, inspector: &mut Inspector<'_>) -> Result<Option<Self>, LogicalError> {
-        let recording = replayer.recording();
         let halt = inspector.halt()?;
         let image = Image::new(code_of(replayer, &halt.mappings));
-        let process = Process { halted: &View { recording, halt: &halt }, image: &image, threads: &[] };
-        Ok(Runtime::find(&process)?.map(|runtime| Self { recording, image, runtime }))
+        let process = Process { halted: &View { replayer, halt: &halt }, image: &image, threads: &[] };
+        Ok(Runtime::find(&process)?.map(|runtime| Self { replayer, image, runtime }))
     }
 
     /// See [`Runtime::goroutine_id_offset`].
@@ -170,7 +174,7 @@ impl<'a> Reader<'a> {
     /// The logical thread that runs at the present moment.
     pub fn running(&self, inspector: &mut Inspector<'_>) -> Result<LogicalThread, EngineError> {
         let halt = inspector.halt()?;
-        let view = View { recording: self.recording, halt: &halt };
+        let view = View { replayer: self.replayer, halt: &halt };
         let thread = view.native(halt.threads.first().ok_or(EngineError::Unrepeatable)?);
         Ok(self.runtime.running_on(&Process { halted: &view, image: &self.image, threads: &[] }, &thread))
     }
@@ -201,9 +205,9 @@ impl<'a> Reader<'a> {
     ) -> Result<Vec<LogicalThread>, LogicalError> {
         let mut halt = inspector.halt()?;
         halt.threads.sort_by_key(|thread| thread.index);
-        let view = View { recording: self.recording, halt: &halt };
+        let view = View { replayer: self.replayer, halt: &halt };
         let mut threads = Vec::new();
-        for (thread, id) in halt.threads.iter().zip(identity(self.recording, &halt).thread_ids) {
+        for (thread, id) in halt.threads.iter().zip(identity(self.replayer.recording(), &halt).thread_ids) {
             let mut native = NativeThread { id, ..view.native(thread) };
             let stays = last.iter().any(|it| it.index == thread.index && view.native(it).registers == native.registers);
             if stays && let Some(awaited) = process.and_then(|process| process.awaited.get(&native.name)) {

@@ -53,10 +53,12 @@ struct Answer {
 }
 
 /// Answers the pending query, if there is one. Also frees the query slot if the process that asked has died.
-pub fn answer(survey: &LivenessQuery) {
+///
+/// The answer tells of a process's memory, so it is given only for one that `is_member` of the session.
+pub fn answer(survey: &LivenessQuery, is_member: impl FnOnce(u32) -> bool) {
     let (now, pid) = (survey.state.load(Acquire), survey.pid.load(Relaxed));
     if now == state::ASKED {
-        let answer = analyse(survey, pid).unwrap_or_default();
+        let answer = is_member(pid).then(|| analyse(survey, pid)).flatten().unwrap_or_default();
         write(survey, &answer);
         survey.answered.fetch_add(1, Relaxed);
         let _ = survey.state.compare_exchange(state::ASKED, state::ANSWERED, AcqRel, Relaxed);

@@ -31,7 +31,7 @@ impl Timeline<'_> {
     /// Reads `argv` from the initial stack, which has `argc`, `argv`, the environment and the auxiliary vector in a row.
     pub fn arguments(&self) -> Option<Vec<OsString>> {
         let link = self.pass.as_ref()?.link();
-        let memory = Memory::open(link.pid.load(Relaxed)).ok()?;
+        let memory = Memory::open(self.control_block()?, link.pid.load(Relaxed)).ok()?;
         let mut address = link.auxv.load(Relaxed);
         let count = loop {
             address = address.checked_sub(8)?;

@@ -373,7 +373,8 @@ impl<'a> Inspector<'a> {
         let stop = self.stop()?;
         let tid = self.tid()?;
         let mut mappings = self.mappings()?;
-        let memory = Memory::with_mappings(tid, mappings.clone()).map_err(EngineError::Memory)?;
+        let memory =
+            Memory::with_mappings(&*self.timeline.shared()?, tid, mappings.clone()).map_err(EngineError::Memory)?;
         mappings.retain(halt::is_of_program);
         if self.unwinder.is_none() {
             self.unwinder = FileUnwinder::open(&self.timeline.replayer.runtime().library);
@@ -435,7 +436,7 @@ impl<'a> Inspector<'a> {
     pub fn memory(&mut self) -> Result<&Memory, EngineError> {
         let memory = match self.memory.take() {
             Some(memory) => memory,
-            None => Memory::open(self.tid()?).map_err(EngineError::Memory)?,
+            None => Memory::open(&*self.timeline.shared()?, self.tid()?).map_err(EngineError::Memory)?,
         };
         Ok(self.memory.insert(memory))
     }

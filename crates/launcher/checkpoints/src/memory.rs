@@ -1,5 +1,6 @@
 //! The memory of a halted process, with the code bytes of its files, which the runtime has patched.
 
+use relive_control_block::control_block::ControlBlock;
 use relive_processes::maps::{self, Mapping};
 use relive_processes::procfs;
 use relive_trace::control::debugger::ThreadView;
@@ -26,12 +27,15 @@ impl Memory {
         bytes.as_chunks().0.iter().map(Buffer::read).filter(|buffer| buffer.store_count > 0).collect()
     }
 
-    /// Opens the memory of the process that has the live thread `tid`.
-    pub fn open(tid: u32) -> io::Result<Self> {
-        Self::with_mappings(tid, maps::of(tid)?)
+    /// Opens the memory of the process that has the live thread `tid`, if that belongs to the replay on `shared`.
+    pub fn open(shared: &ControlBlock, tid: u32) -> io::Result<Self> {
+        Self::with_mappings(shared, tid, maps::of(tid)?)
     }
 
-    pub(crate) fn with_mappings(tid: u32, mut mappings: Vec<Mapping>) -> io::Result<Self> {
+    pub(crate) fn with_mappings(shared: &ControlBlock, tid: u32, mut mappings: Vec<Mapping>) -> io::Result<Self> {
+        if !shared.members().contain_with(tid, &mappings) {
+            return Err(io::Error::other(format!("thread {tid} does not belong to the replay")));
+        }
         mappings.retain(Mapping::is_file);
         Ok(Self { file: File::options().read(true).write(true).open(procfs::path(tid, "mem"))?, mappings })
     }

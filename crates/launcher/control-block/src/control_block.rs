@@ -4,16 +4,18 @@
 //! [`TurnSlot`]s. Their non-atomic fields are written through the file before the program starts, and the launcher
 //! never reads them back.
 
+mod members;
 mod snapshot;
 
+pub use members::Members;
 use relive_binaries::ordered_accesses::OrderedAccesses;
-use relive_processes::maps;
+use relive_processes::procfs;
 use relive_processes::redact::{self, Pattern};
 use relive_store::file_store::FileStore;
 use relive_sys::image::address_map::RECORDED_AUXV;
 use relive_trace::control::{
     AUXV_ENTRIES_MAX, CONTROL_MAGIC, CPUID_LEAVES, Control, FOLDER_BYTES_MAX, PATTERN_BYTES_MAX, SHARED_FILE_BYTES,
-    SHARED_FILES, STOPS, Stop, TurnSlot,
+    SHARED_FILES, STOPS, Stop, TurnSlot, mode,
 };
 use relive_trace::layout::FORMAT_VERSION;
 use relive_trace::saved_files::ENTRY_WORDS;
@@ -60,6 +62,10 @@ pub struct ControlBlock {
     map: memmap2::MmapRaw,
     plan_offset: u64,
     thread_count: usize,
+    members: Members,
+    /// The launcher's own copies of what the program could change in the block.
+    is_replay: bool,
+    scratch: Option<PathBuf>,
 }
 
 /// The name of the memfd, as `/proc` shows it.
@@ -131,7 +137,9 @@ impl ControlBlock {
         let map = memmap2::MmapRaw::map_raw(&file)?;
         // A shortage of descriptors must show before the program runs, not while it is being watched.
         drop((0..SPARE_DESCRIPTORS).map(|_| file.try_clone()).collect::<io::Result<Vec<_>>>()?);
-        Ok(Self { file, pool, map, plan_offset: plan_offset as u64, thread_count })
+        let (members, is_replay) = (Members { inode: file.metadata()?.ino() }, setup.mode == mode::REPLAY);
+        let scratch = (setup.folder != setup.source).then(|| setup.folder.to_owned());
+        Ok(Self { file, pool, map, plan_offset: plan_offset as u64, thread_count, members, is_replay, scratch })
     }
 
     /// Stores the recorded auxiliary vector entries that a replayed program should get.
@@ -311,6 +319,24 @@ impl ControlBlock {
         PathBuf::from(format!("/proc/{:/>10}/fd/{:/>10}", std::process::id(), self.file.as_raw_fd()))
     }
 
+    /// Like [`Self::path`], for a program that inherits the [`Self::descriptors`].
+    pub fn inherited_path(&self) -> PathBuf {
+        PathBuf::from(format!("{:/>1$}", procfs::inherited_path(&self.file), self.path().as_os_str().len()))
+    }
+
+    /// The memfds that a replay opens: the block itself, and the one for shared files.
+    pub fn descriptors(&self) -> [BorrowedFd<'_>; 2] {
+        [self.file.as_fd(), self.pool.as_fd()]
+    }
+
+    /// Stores the number of the socket on which a confined replay sends its requests.
+    ///
+    /// # Errors
+    /// Any error from writing to the memfd.
+    pub fn set_requests(&self, socket: u32) -> io::Result<()> {
+        Head { file: &self.file }.u32(offset_of!(Control, requests), socket)
+    }
+
     /// Returns a writer for the plan. Write exactly `Setup::plan_bytes` bytes before the program starts.
     ///
     /// # Errors
@@ -321,12 +347,24 @@ impl ControlBlock {
         Ok(BufWriter::with_capacity(1 << 16, file))
     }
 
-    /// Whether process `pid` has this control block mapped. If so, it belongs to this session and has not merely reused
-    /// the ID of a process that ended.
+    /// Whether process `pid` is one of the [`Self::members`].
     pub fn is_mapped_by(&self, pid: u32) -> bool {
-        let Ok(file) = self.file.metadata() else { return false };
-        let mappings = maps::of(pid).unwrap_or_default();
-        mappings.iter().any(|mapping| mapping.inode == file.ino() && mapping.path.to_string_lossy().contains(NAME))
+        self.members.contain(pid)
+    }
+
+    /// The processes of this session.
+    pub fn members(&self) -> Members {
+        self.members
+    }
+
+    /// Whether the block was made for a replay.
+    pub fn is_replay(&self) -> bool {
+        self.is_replay
+    }
+
+    /// The folder in which a replay writes a derived order or snapshots, if it does.
+    pub fn scratch(&self) -> Option<&Path> {
+        self.scratch.as_deref()
     }
 
     /// Returns the header of the control block. Read only its atomic fields.
@@ -413,7 +451,7 @@ mod tests {
             assert_eq!(slot.state.load(Relaxed), turn::UNBORN);
             assert_eq!((slot.awaited.next.load(Relaxed), slot.wake_at.load(Relaxed)), (u64::MAX, u64::MAX));
         }
-        assert!(shared.is_mapped_by(std::process::id()) && !shared.is_mapped_by(1));
+        assert!(!shared.is_mapped_by(std::process::id()) && !shared.is_mapped_by(1), "the launcher is no member");
         assert_eq!((control.cpuid.count, control.cpuid.leaves[0]), (1, [0, 1, 2, 3, 4, 5]));
         let bytes = fs::read(shared.path()).unwrap();
         assert_eq!(bytes.len() as u64, control.total_bytes);

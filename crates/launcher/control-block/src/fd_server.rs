@@ -7,6 +7,7 @@
 use crate::control_block::ControlBlock;
 use relive_processes::launch::Runtime;
 use relive_processes::procfs;
+use relive_processes::syscalls::pass_descriptor;
 use relive_store::cutting::snapshot_path;
 use relive_store::data_file::Series;
 use relive_store::file_store::FileStore;
@@ -20,11 +21,10 @@ use relive_trace::recording::inputs_name;
 use relive_trace::saved_files;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 use rustix::io::Errno;
-use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg, sockopt};
+use rustix::net::sockopt;
 use std::ffi::CString;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IoSlice, Read};
-use std::mem::MaybeUninit;
+use std::io::{self, Read};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
@@ -108,12 +108,7 @@ fn answer(mut client: &UnixStream, files: &Files) -> io::Result<()> {
     client.read_exact(&mut request)?;
     let Some(wanted) = FdRequest::from_bytes(request) else { return Ok(()) };
     let file = files.open(wanted, client, client_pid)?;
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut passed = SendAncillaryBuffer::new(&mut space);
-    let descriptors = [file.as_fd()];
-    passed.push(SendAncillaryMessage::ScmRights(&descriptors));
-    sendmsg(client, &[IoSlice::new(&[0])], &mut passed, SendFlags::NOSIGNAL)?;
-    Ok(())
+    pass_descriptor(client.as_fd(), file.as_fd())
 }
 
 /// The files that the server can pass.

@@ -158,9 +158,12 @@ impl Work {
                     self.answer(slot);
                 }
             }
-            liveness::answer(&control.liveness);
+            liveness::answer(&control.liveness, |pid| self.shared.is_mapped_by(pid));
             self.chooser.get().inspect(|chooser| chooser.answer(control));
-            answers.extend(debug_info::answer(&self.shared, self.declared.as_ref(), &self.folder));
+            // The answer opens a file that the program names, and changes the manifest.
+            if !self.shared.is_replay() {
+                answers.extend(debug_info::answer(&self.shared, self.declared.as_ref(), &self.folder));
+            }
             let should_alarm = control.divergence.claimed.load(Acquire) == claim::COMPLETE
                 || limits::is_reached(control)
                 || self.unwanted.get().is_some();
@@ -196,7 +199,9 @@ impl Work {
     /// recording and does not ask again.
     fn answer(&self, slot: &ProcessSlot) {
         let (wanted, reserved) = (slot.wanted.load(Acquire), slot.reserved.load(Acquire));
-        if wanted <= reserved || slot.error.load(Relaxed) != 0 {
+        // A replay that has no folder of its own must not make the launcher write to the trace.
+        let is_read_only = self.shared.is_replay() && self.shared.scratch().is_none();
+        if wanted <= reserved || slot.error.load(Relaxed) != 0 || is_read_only {
             return;
         }
         let pid = slot.pid.load(Acquire);

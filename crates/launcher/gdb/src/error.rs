@@ -14,6 +14,9 @@ pub enum DebugError {
     /// Without recorded inputs, a pass cannot be repeated.
     #[error("debug {}: the gdb server needs a trace with recorded inputs; use --gdb", .0.display())]
     NeedsInputs(PathBuf),
+    /// Under ptrace only the starter can confine the program.
+    #[error("debug {}: it was recorded without relive's starter, so gdb cannot start it confined; use --serve", .0.display())]
+    NeedsStarter(PathBuf),
     /// The socket could not be created.
     #[error("listen on {}: {cause}", address.display())]
     Listen {

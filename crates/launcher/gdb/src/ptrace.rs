@@ -24,7 +24,7 @@ use relive_store::data_file::Series;
 use relive_trace::control::{debugger as word, flag};
 use rustix::process::Signal;
 use rustix::thread::futex;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
@@ -50,9 +50,11 @@ pub fn debug(
     let script = script(&shared, race, "run")?;
     shared.control().debugger.store(word::ATTACHED, Release);
     let service = Service::start(Arc::clone(&shared), replayer.folder().to_owned(), Series::Derived, None)?;
-    let (control, arguments, environment): (PathBuf, _, _) =
-        (shared.path(), replayer.arguments(), replayer.environment());
-    let launch = replayer.launch(Path::new(&control), &arguments, &environment);
+    let (confined, arguments, environment) = (replayer.confine(&shared)?, replayer.arguments(), replayer.environment());
+    let launch = replayer.launch(&confined, &arguments, &environment);
+    if launch.confinement.is_some() && launch.start.is_none() {
+        return Err(DebugError::NeedsStarter(replayer.folder().to_owned()));
+    }
     let copies = replayer.sysroot()?;
     let root = copies.as_ref().map(TempDir::path).or(replayer.packed_root());
     let mut command =
@@ -140,8 +142,10 @@ fn script<'a>(
 /// relive's exit status for a divergence.
 const DIVERGED: i32 = 125;
 
+/// The process of `thread`, or 0 if it has none in this replay.
 fn pid_of(shared: &ControlBlock, thread: u32) -> u32 {
-    shared.turns().get(thread as usize).map_or(0, |slot| slot.pid.load(Acquire))
+    let named = shared.turns().get(thread as usize).map(|slot| slot.pid.load(Acquire));
+    named.filter(|&pid| pid != 0 && shared.is_mapped_by(pid)).unwrap_or(0)
 }
 
 /// Runs the replay until the selected process waits for the debugger. Returns a note if the replay ended or diverged
@@ -216,7 +220,8 @@ fn release_if_traced(shared: &ControlBlock, thread: u32) {
 fn interrupt(shared: &ControlBlock, thread: u32) {
     let control = shared.control();
     let met = (control.divergence.cause.load(Acquire) != 0).then(|| control.divergence.thread.load(Acquire));
-    let threads = met.into_iter().chain([thread]).chain(0..control.created_below.load(Acquire));
+    let threads =
+        met.into_iter().chain([thread]).chain((0..control.created_below.load(Acquire)).take(shared.turns().len()));
     let pid = threads.map(|thread| pid_of(shared, thread)).find(|&pid| pid != 0 && is_traced(pid));
     procfs::signal(pid.unwrap_or_else(|| pid_of(shared, thread)), Signal::INT);
 }

@@ -135,6 +135,9 @@ impl<'a> Server<'a> {
         let listener = Listener::tcp("0")?;
         let debuggee = self.debuggee(&blocked, &stand_in, &mut notify)?;
         let mut command = Command::new("lldb");
+        if self.replayer.packed_root().is_some() {
+            command.args(["-O", "settings set target.load-script-from-symbol-file false"]);
+        }
         command.args(debuggee.executable()).arg("-o").arg(format!("gdb-remote {}", listener.address())).args(options);
         let lldb = SupervisedChild::new(blocked.with_original_state(|| command.spawn()).map_err(DebugError::Lldb)?)?;
         serve_child(&listener, debuggee, &blocked, &lldb)

@@ -8,7 +8,7 @@ use relive_debuginfo::stacks::RawModule;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 /// The name of the library with `HotSpot`.
@@ -45,7 +45,11 @@ impl Runtime {
         let mut command = Command::new(&tool);
         command.args(["-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "jstack", "--core"]).arg(&core);
         command.arg("--exe").arg(process.halted.program().unwrap_or(&tool)).stdin(Stdio::null());
-        let printed = run(&mut command, folder.path()).map_err(|cause| failed("run jhsdb", &cause))?;
+        // The process may name `/` as its JDK, where `bin/jhsdb` is a link.
+        let installed = tool.canonicalize().map_err(|cause| failed("find jhsdb", &cause))?;
+        let home = installed.ancestors().nth(2).unwrap_or(&installed);
+        let start = |command: &mut Command| process.halted.start_tool(command, home, folder.path());
+        let printed = run(&mut command, start, folder.path()).map_err(|cause| failed("run jhsdb", &cause))?;
         let mut threads = dump::threads(&printed.output, process.threads);
         if threads.is_empty() {
             return Err(failed("jhsdb found none", &printed.errors.lines().next().unwrap_or_default()));
@@ -64,10 +68,14 @@ struct Printed {
 }
 
 /// Runs `command` for a limited time. It writes to files in `folder`, which unlike pipes need no reader meanwhile.
-fn run(command: &mut Command, folder: &Path) -> io::Result<Printed> {
+fn run(
+    command: &mut Command,
+    start: impl FnOnce(&mut Command) -> io::Result<Child>,
+    folder: &Path,
+) -> io::Result<Printed> {
     let output = folder.join("output");
     let errors = folder.join("errors");
-    let mut child = command.stdout(File::create(&output)?).stderr(File::create(&errors)?).spawn()?;
+    let mut child = start(command.stdout(File::create(&output)?).stderr(File::create(&errors)?))?;
     let read = |path: &Path| fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let started = Instant::now();
     while started.elapsed() < TOOL_LIMIT {

@@ -11,6 +11,7 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::process::{Child, Command};
 
 /// How much of a stack is unwound.
 const STACK_BYTES: u64 = 256 << 10;
@@ -39,6 +40,15 @@ pub trait Halted {
     /// # Errors
     /// If the file cannot be written.
     fn write_core(&self, _path: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Starts a `tool` that the process has named, and that is as little trusted as the process. It is installed in `home`,
+    /// and may write to `scratch`.
+    ///
+    /// # Errors
+    /// If it cannot be confined or started.
+    fn start_tool(&self, _tool: &mut Command, _home: &Path, _scratch: &Path) -> io::Result<Child> {
         Err(io::ErrorKind::Unsupported.into())
     }
 }

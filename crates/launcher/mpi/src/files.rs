@@ -23,7 +23,10 @@ const RANKS_MAX: u32 = 64;
 
 /// Lets the runtime open `file` by the path in `shared`.
 pub fn share(file: &File, shared: &[AtomicU8; COPY_PATH_BYTES]) {
-    let path = procfs::descriptor_path(std::process::id(), file.as_raw_fd());
+    store_path(&procfs::descriptor_path(std::process::id(), file.as_raw_fd()), shared);
+}
+
+pub(crate) fn store_path(path: &str, shared: &[AtomicU8; COPY_PATH_BYTES]) {
     shared.iter().zip(path.bytes()).for_each(|(to, byte)| to.store(byte, Relaxed));
 }
 

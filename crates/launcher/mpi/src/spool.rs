@@ -4,7 +4,7 @@
 //! A sender waits while it is far ahead of a receiver, which bounds the spool. That receiver may in turn wait for a later
 //! message of the sender. So the launchers tell each other whose rank waits, and release the senders if all do.
 
-use super::files::share;
+use super::files::{share, store_path};
 use super::{Activity, Board, JobTrace, Stage, Status};
 use relive_control_block::control_block::ControlBlock;
 use relive_processes::{private_folder, procfs};
@@ -14,6 +14,7 @@ use relive_trace::mpi::marks::{REGENERATED, REGENERATING};
 use relive_trace::mpi::spool::{BELLS, ENDED, INBOX};
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -67,8 +68,15 @@ impl Spool {
         Ok(Some(spool))
     }
 
-    /// Tells the runtime where the files are.
-    pub fn install(&self, shared: &rank::Spool) {
+    /// The files that the rank writes.
+    pub fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        [self.folder.as_fd()].into_iter().chain(self.kept.as_ref().map(|(file, _)| file.as_fd()))
+    }
+
+    /// Tells the runtime where the files are. A rank that `is_confined` inherits the [`Self::descriptors`].
+    pub fn install(&self, shared: &rank::Spool, is_confined: bool) {
+        let share =
+            |file, to| if is_confined { store_path(&procfs::inherited_path(file), to) } else { share(file, to) };
         share(&self.folder, &shared.folder);
         if let Some((file, _)) = &self.kept {
             share(file, &shared.kept);

@@ -3,6 +3,7 @@
 //! Recording and replay both start the program through this module, so they use the same loader and get the same
 //! address layout.
 
+pub mod confined;
 pub mod gdb;
 pub mod inherited;
 pub mod loading;
@@ -17,6 +18,7 @@ use relive_trace::control::{ENV_CONTROL, ENV_LINK};
 use starter::{StackLimit, Start};
 use std::ffi::{OsStr, OsString};
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -63,6 +65,8 @@ pub struct Launch<'a> {
     pub silent: bool,
     /// How the stage-0 loader should lay out the program; `None` to leave that to the kernel.
     pub start: Option<Start<'a>>,
+    /// The description of the confinement that the program enters before any of its code runs.
+    pub confinement: Option<BorrowedFd<'a>>,
 }
 
 /// A started program.
@@ -95,11 +99,14 @@ impl Launch<'_> {
 
     fn prepared(&self) -> io::Result<Command> {
         let mut command = if let Some(start) = &self.start {
-            start.command(self.path, self.command)
+            start.command(self.confinement, self.path, self.command)
         } else {
             let mut command = Command::new(self.path);
             if let [name, arguments @ ..] = self.command {
                 command.arg0(name).args(arguments);
+            }
+            if let Some(description) = self.confinement {
+                confined::enter_before_exec(&mut command, description);
             }
             command
         };
@@ -229,6 +236,7 @@ mod tests {
             silent: false,
             output: None,
             start: None,
+            confinement: None,
         };
         let mut started = started.start().unwrap();
         let mut output = String::new();

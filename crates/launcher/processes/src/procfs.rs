@@ -50,6 +50,11 @@ pub fn own_descriptor_path(file: &impl AsRawFd) -> String {
     format!("/proc/self/fd/{}", file.as_raw_fd())
 }
 
+/// The path by which a confined process opens `file` again, which it has inherited under the same number.
+pub fn inherited_path(file: &impl AsRawFd) -> String {
+    format!("/proc/thread-self/fd/{}", file.as_raw_fd())
+}
+
 /// The target of a link such as `exe` or `cwd`.
 pub fn link(pid: u32, name: &str) -> Option<PathBuf> {
     fs::read_link(path(pid, name)).ok()

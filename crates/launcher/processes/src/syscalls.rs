@@ -8,6 +8,7 @@ use linux_raw_sys::general;
 use relive_sys::linux::syscall::{getpid, syscall6};
 use rustix::io::Errno;
 use std::io::{IoSlice, IoSliceMut};
+use std::os::fd::BorrowedFd;
 use std::os::fd::{AsFd, FromRawFd, OwnedFd};
 use std::time::Duration;
 
@@ -124,6 +125,20 @@ pub(crate) fn read_signal(source: impl AsFd) -> Option<Received> {
     rustix::io::read(source, info.as_flattened_mut()).ok()?;
     let [number, _errno, code, sender, ..] = info.map(i32::from_ne_bytes);
     Some(Received { number, code, sender: sender.cast_unsigned() })
+}
+
+/// Sends `descriptor` to the peer of `socket`. It never waits, because a peer may never read.
+///
+/// # Errors
+/// As for `sendmsg`.
+pub fn pass_descriptor(socket: BorrowedFd<'_>, descriptor: BorrowedFd<'_>) -> std::io::Result<()> {
+    use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+    let mut space = [std::mem::MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut passed = SendAncillaryBuffer::new(&mut space);
+    let descriptors = [descriptor];
+    passed.push(SendAncillaryMessage::ScmRights(&descriptors));
+    sendmsg(socket, &[std::io::IoSlice::new(&[0])], &mut passed, SendFlags::NOSIGNAL | SendFlags::DONTWAIT)?;
+    Ok(())
 }
 
 /// Sends a process any signal, also a real-time one, for which rustix has no safe type. Errors are ignored.

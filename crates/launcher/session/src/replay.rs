@@ -21,7 +21,7 @@ use relive_store::saved_files::ImageFiles;
 use relive_store::solution::{Solution, Unusable};
 use relive_trace::control::flag;
 use relive_trace::derived::DerivedOrder;
-use relive_trace::manifest::{Level, MANIFEST};
+use relive_trace::manifest::Level;
 use relive_trace::recording::Recording;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -29,11 +29,13 @@ use std::process::ChildStdout;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 use std::thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 mod binaries;
+mod confining;
 mod crashes;
 pub mod divergence;
+mod duration;
 pub mod ending;
 mod error;
 mod failed_lookup;
@@ -58,6 +60,7 @@ pub mod trimming;
 pub mod watchdog;
 mod without_atomics;
 
+pub use confining::Confined;
 pub use ending::Ending;
 pub use error::ReplayError;
 pub use instrument::{Inspection, Instrument};
@@ -74,6 +77,7 @@ pub use status_line::StatusLine;
 pub struct Replayer {
     folder: PathBuf,
     runtime: Runtime,
+    inherited_runtime: Option<confining::InheritedRuntime>,
     recording: Recording,
     /// The contents of the inputs files that are compressed, by process.
     inputs: Vec<relive_trace::spool::Bytes>,
@@ -121,6 +125,8 @@ pub struct Allow {
     pub other_data: bool,
     /// The program may run for real, and so repeat its writes and packets.
     pub run_again: bool,
+    /// A packed trace may replay on a machine that cannot confine it.
+    pub unconfined: bool,
 }
 
 /// The settings of one attempt at a replay.
@@ -237,6 +243,7 @@ impl Replayer {
         Ok(Self {
             folder: folder.to_owned(),
             runtime: runtime.clone(),
+            inherited_runtime: confining::InheritedRuntime::of(runtime)?,
             inputs: recording.expand_inputs(folder)?,
             order_options: options_of_order(&recording.manifest),
             spool: None,
@@ -374,7 +381,8 @@ impl Replayer {
         let service =
             Service::start(Arc::clone(&shared), policy.folder(&self.folder).to_owned(), Series::Derived, None)?;
         // Without recorded inputs, a process really switches to another user during a replay too.
-        let _fd_server = FdServer::start(&shared, Series::Derived, policy.folder(&self.folder), &self.runtime);
+        let serve = || FdServer::start(&shared, Series::Derived, policy.folder(&self.folder), &self.runtime);
+        let _fd_server = (!self.is_confined()).then(serve);
         let printed = self.printed()?;
         if let Some(printed) = &printed {
             printed.share(&shared.control().output_copies);
@@ -460,25 +468,6 @@ impl Replayer {
     /// The folder that stands for the root of the file system, if the trace was packed.
     pub fn packed_root(&self) -> Option<&Path> {
         self.packed.as_ref().map(Packed::root)
-    }
-
-    /// How long the part of the run took that the trace has.
-    pub fn duration(&self) -> Duration {
-        /// The longest duration that is assumed for a recording without an end. A later change of an unfinished trace
-        /// may be that of a copy, and a process id may have been used again.
-        const UNFINISHED_MS_MAX: u64 = 600_000;
-        let manifest = &self.recording.manifest;
-        let last_change = || {
-            let files = [self.folder.join(MANIFEST), Series::Recorded.path(&self.folder, 0)];
-            let goes_on = self.recording.processes().any(|process| relive_processes::procfs::alive(process.pid));
-            let now = goes_on.then(SystemTime::now);
-            let last = files.iter().filter_map(|file| file.metadata().ok()?.modified().ok()).chain(now).max()?;
-            let last_ms = last.duration_since(UNIX_EPOCH).ok()?.as_millis() as u64;
-            Some(last_ms).filter(|last_ms| last_ms.saturating_sub(manifest.started_ms) < UNFINISHED_MS_MAX)
-        };
-        let ended = manifest.ended_ms.or_else(last_change).unwrap_or(manifest.started_ms);
-        Duration::from_millis(ended.saturating_sub(manifest.started_ms))
-            .saturating_sub(Duration::from_micros(manifest.dropped_us))
     }
 }
 

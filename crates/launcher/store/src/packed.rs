@@ -49,7 +49,11 @@ impl Packed {
     /// [`PackedError`] if the index is unreadable or a file does not match it.
     pub fn open(folder: &Path) -> Result<Option<Self>, PackedError> {
         let found = Index::read(folder).map_err(|cause| PackedError::Index { folder: folder.to_owned(), cause })?;
-        let Some(index) = found else { return Ok(None) };
+        let Some(index) = found else {
+            // Without its index, a packed trace would pass for one of the user's own.
+            let missing = || PackedError::Index { folder: folder.to_owned(), cause: io::ErrorKind::NotFound.into() };
+            return if is_unpacked(folder) { Err(missing()) } else { Ok(None) };
+        };
         let mut packed = Self { root: root(folder), identities: Vec::new() };
         for file in &index.files {
             for path in &file.paths {
@@ -88,6 +92,11 @@ impl Packed {
         let same = same && format!("{:016x}", checksum(found)?) == file.checksum;
         Ok(same.then(|| (metadata.dev(), metadata.ino())))
     }
+}
+
+/// Whether the trace in `folder` has come from a packed file. Unpacking leaves this mark whatever that file says.
+pub fn is_unpacked(folder: &Path) -> bool {
+    root(folder).is_dir()
 }
 
 /// Returns the subfolder of a trace that holds the packed files.

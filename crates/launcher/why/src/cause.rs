@@ -93,6 +93,7 @@ impl Cause {
         words.extend(selector.into_iter().flat_map(|it| ["--value", it]));
         words.extend(self.allow.processor.then_some("--allow-processor"));
         words.extend(self.allow.run_again.then_some("--run-again"));
+        words.extend(self.allow.unconfined.then_some("--allow-unconfined"));
         words.extend(self.allow.other_data.then_some("--allow-other-data"));
         self.command_at(site, &words)
     }

@@ -149,7 +149,7 @@ impl ReplayArgs {
 
     /// The options for running gdb.
     pub(crate) fn debugger(&self) -> Debugger<'_> {
-        Debugger { commands: &self.gdb_command, batch: self.gdb_batch, options: &self.gdb_options }
+        Debugger { commands: &self.gdb_command, batch: self.gdb_batch, options: &self.gdb_options, is_packed: false }
     }
 
     /// The options for replaying a whole MPI job.

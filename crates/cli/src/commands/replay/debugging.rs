@@ -11,6 +11,7 @@ use relive_checkpoints::note::Note;
 use relive_checkpoints::race_stops::RaceStops;
 use relive_gdb::server::{Listener, Server, Users};
 use relive_gdb::{DebugError, ptrace};
+use relive_processes::launch::gdb::Debugger;
 use relive_session::replay::Replayer;
 use relive_store::failure::failed_process;
 use relive_timeline::printable;
@@ -53,7 +54,7 @@ pub(super) fn at_race(replayer: Replayer, name: &str, options: &ReplayArgs) -> R
 
 pub(super) fn debug(replayer: &Replayer, breakpoints: Option<&RaceStops>, options: &ReplayArgs) -> Result<u8> {
     name_failed_process(replayer, options);
-    let debugger = options.debugger();
+    let debugger = Debugger { is_packed: replayer.packed_root().is_some(), ..options.debugger() };
     let server = server(replayer, options);
     let mut has_diverged = false;
     let mut notify = |note| {

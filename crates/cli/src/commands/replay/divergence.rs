@@ -163,6 +163,7 @@ pub(super) fn replay_command(folder: &Path, flags: &[&str], options: &ReplayArgs
     let allowed = [
         (options.allow_rebuilt, "--allow-rebuilt"),
         (options.allow_processor, "--allow-processor"),
+        (options.permissions.trust.unconfined, "--allow-unconfined"),
         (options.permissions.run_again && !options.is_real_by_choice, "--run-again"),
     ];
     let allowed = allowed.into_iter().filter_map(|(is_given, flag)| is_given.then_some(flag));

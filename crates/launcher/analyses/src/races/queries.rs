@@ -17,7 +17,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 
@@ -42,11 +42,12 @@ impl QueryServer {
         let sources = source_facts::open(replayer.folder(), replayer.recording()).for_thread();
         let trace = replayer.folder().to_owned();
         let recorded = replayer.recorded();
+        let packed = replayer.packed_root().map(|_| trace.canonicalize()).transpose()?;
         // Signals must reach the thread that waits for the replay.
         let _blocked = BlockedSignals::new()?;
         server.thread = Some(thread::Builder::new().spawn(move || {
             let options = Options { sources: sources(), ..Options::default() };
-            let mut answers = Answers { options: &options, recorded, lacking, classifiers: HashMap::new() };
+            let mut answers = Answers { options: &options, recorded, packed, lacking, classifiers: HashMap::new() };
             while let Ok((stream, _)) = listener.accept() {
                 // The asking process may have been killed.
                 let _ = answers.serve(&stream);
@@ -76,6 +77,8 @@ impl Drop for QueryServer {
 struct Answers<'a> {
     options: &'a Options,
     recorded: RecordedPaths,
+    /// The folder of the trace, if that is packed.
+    packed: Option<PathBuf>,
     lacking: Arc<Mutex<Vec<Lacking>>>,
     /// By the path and the start of a mapping.
     classifiers: HashMap<(String, u64), Classifier<'a>>,
@@ -89,7 +92,13 @@ impl Answers<'_> {
         let mut path = Vec::new();
         reader.take(PATH_BYTES_MAX).read_until(0, &mut path)?;
         path.pop();
-        let words = self.answer(header.map(u64::from_le_bytes), String::from_utf8_lossy(&path).into_owned());
+        let file = String::from_utf8_lossy(&path).into_owned();
+        // The answers tell of a file's contents, and a packed program may read only those of its trace.
+        let is_hidden = |trace: &PathBuf| !Path::new(&file).canonicalize().is_ok_and(|file| file.starts_with(trace));
+        let words = match self.packed.as_ref().filter(|trace| is_hidden(trace)) {
+            Some(_) => vec![NO_LINES],
+            None => self.answer(header.map(u64::from_le_bytes), file),
+        };
         stream.write_all(&words.into_iter().flat_map(u64::to_le_bytes).collect::<Vec<_>>())
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Most checks try the feature and undo the change at once.
 
+use relive_confinement::Support;
 use relive_processes::launch::Runtime;
 use relive_processes::launch::loading::loader_error;
 use relive_processes::maps;
@@ -52,6 +53,7 @@ pub fn check_host(traces: Option<&Path>) -> Vec<Check> {
         patching(),
         translator(),
         address_space(),
+        confinement(),
         debugger(),
         folder(traces),
     ]
@@ -99,6 +101,20 @@ fn at_least(release: &str, wanted: (u32, u32)) -> bool {
         (Some(Ok(major)), Some(Ok(minor))) => (major, minor) >= wanted,
         _ => true,
     }
+}
+
+fn confinement() -> Check {
+    let (state, found) = match relive_confinement::support() {
+        Ok(Support::Full) => (State::Fine, "the kernel confines replays".to_owned()),
+        Ok(Support::ExceptSignals) => {
+            let found = "the kernel confines replays, but a hostile trace can signal your processes before Linux 6.12";
+            (State::Lacking, found.to_owned())
+        }
+        Err(why) => {
+            (State::Lacking, format!("{why}, so replays are not confined; a packed trace needs --allow-unconfined"))
+        }
+    };
+    check("confinement", state, found)
 }
 
 fn processors() -> Check {

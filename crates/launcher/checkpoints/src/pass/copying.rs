@@ -4,6 +4,7 @@ use super::{Event, POLL, Pass, skip_output};
 use crate::EngineError;
 use crate::checkpoint::{Checkpoint, Frozen, has_uncopied_memory, resident_bytes};
 use crate::error::ensure;
+use relive_control_block::control_block::ControlBlock;
 use relive_processes::launch::supervise::SupervisedChild;
 use relive_processes::procfs;
 use relive_session::replay::processes_of;
@@ -49,6 +50,12 @@ impl Drop for Pause<'_> {
         self.0.pause.fetch_add(1, AcqRel);
         let _ = futex::wake(&self.0.pause, futex::Flags::empty(), i32::MAX as u32);
     }
+}
+
+/// Takes over the process that the replay has named, which the launcher will kill.
+fn adopt(shared: &ControlBlock, pid: u32) -> Result<SupervisedChild, EngineError> {
+    let process = SupervisedChild::adopt(pid)?;
+    if process.has_ended()? || shared.is_mapped_by(pid) { Ok(process) } else { Err(EngineError::Checkpoint) }
 }
 
 fn is_copy(answer: u32) -> bool {
@@ -140,7 +147,7 @@ impl Pass<'_> {
         for entry in entries {
             if await_answer(entry, || since.elapsed() < PAUSE_TIMEOUT) {
                 since = Instant::now();
-                let fork = SupervisedChild::adopt(entry.answer.load(Acquire))?;
+                let fork = adopt(&self.shared, entry.answer.load(Acquire))?;
                 let pid = entry.pid.load(Acquire);
                 let is_root = entries.len() == 1 || pid == self.root.pid();
                 forks.push(Frozen { fork, first_pid: entry.first_pid.load(Acquire), pid, is_root });
@@ -167,7 +174,7 @@ impl Pass<'_> {
         let _pause = Pause::begin(&link.processes, &pids);
         for (index, (frozen, entry)) in checkpoint.processes.iter().zip(&link.processes.entries).enumerate() {
             let Some(pid) = copy(link, frozen) else { return Ok(false) };
-            let process = SupervisedChild::adopt(pid)?;
+            let process = adopt(&self.shared, pid)?;
             if frozen.is_root {
                 self.root = process;
                 self.has_ended = false;

@@ -134,7 +134,8 @@ impl<'a> Debuggee<'a> {
 
     /// Opens the memory again after the process has run.
     pub(super) fn refresh(&mut self) -> Result<(), DebugError> {
-        self.memory = self.live_tid().map(Memory::open).transpose().map_err(EngineError::Memory)?;
+        let live = self.timeline.control_block().zip(self.live_tid());
+        self.memory = live.map(|(shared, tid)| Memory::open(shared, tid)).transpose().map_err(EngineError::Memory)?;
         Ok(())
     }
 

@@ -28,6 +28,8 @@ pub struct Debugger<'a> {
     pub batch: bool,
     /// Further options for gdb's command line.
     pub options: &'a [OsString],
+    /// The trace is packed, so gdb must run none of its files.
+    pub is_packed: bool,
 }
 
 /// Returns the command that starts gdb on the program of `launch`.
@@ -54,20 +56,20 @@ pub fn command(
     }
     let carriers = carry(&mut gdb, entries(launch));
     let words = match &launch.start {
-        Some(start) => {
-            let name = launch.command.first().map_or(launch.path.as_os_str(), OsString::as_os_str);
-            start.wrapper(&carriers, launch.path, name)
-        }
+        Some(start) => start.wrapper(launch, &carriers),
         None => env_wrapper(&carriers),
     };
     set_wrapper(&mut gdb, words);
     gdb.args(["-ex", PASS_RUNTIME_SIGNALS]);
     add_commands(&mut gdb, script, debugger);
+    match launch.folder {
+        // An empty entry of `PATH` or `PYTHONPATH` would find the trace's files in gdb's working directory.
+        Some(folder) if debugger.is_packed => _ = gdb.arg("-iex").arg(set("cwd", folder)),
+        Some(folder) => _ = gdb.current_dir(folder),
+        None => {}
+    }
     let program = if launch.start.is_some() { executable } else { launch.path };
     gdb.arg("--args").arg(program).args(launch.command.iter().skip(1));
-    if let Some(folder) = launch.folder {
-        gdb.current_dir(folder);
-    }
     gdb
 }
 
@@ -97,6 +99,10 @@ pub fn attach(pid: u32, program: Option<&Path>, script: Option<&Path>, debugger:
 
 /// Adds the commands of `script`, then the user's commands, then `-batch` if requested, then the user's options.
 pub fn add_commands(gdb: &mut Command, script: Option<&Path>, debugger: &Debugger<'_>) {
+    if debugger.is_packed {
+        // Many users trust all folders. This runs after their `.gdbinit`, and before gdb opens a file of the trace.
+        gdb.args(["-iex", "set auto-load off"]);
+    }
     if let Some(script) = script {
         gdb.arg("-x").arg(script);
     }
@@ -174,8 +180,9 @@ mod tests {
             silent: false,
             output: None,
             start: None,
+            confinement: None,
         };
-        let debugger = Debugger { commands: &["run".to_owned()], batch: true, options: &[] };
+        let debugger = Debugger { commands: &["run".to_owned()], batch: true, options: &[], is_packed: false };
         let gdb = command(&launch, Path::new("/e"), None, None, &debugger);
         let arguments: Vec<_> = gdb.get_args().map(|argument| argument.to_str().unwrap()).collect();
         let wrapper = "set exec-wrapper 'env' '-S' '-i -- ${RELIVE_ENTRY_0} ${RELIVE_ENTRY_1} ${RELIVE_ENTRY_2}'";

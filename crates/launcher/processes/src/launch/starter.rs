@@ -3,12 +3,15 @@
 //!
 //! Both the launcher and gdb start programs through this loader.
 
+use super::Launch;
 use relive_sys::image::address_map::RECORDED_AUXV;
+use relive_sys::linux::confinement;
 use relive_trace::manifest;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::Path;
 use std::process::Command;
 
@@ -50,22 +53,29 @@ impl<'a> Start<'a> {
         format!("{}{}{}", self.random, self.stack.unwrap_or(u64::MAX), signals.unwrap_or_default())
     }
 
-    /// The command that starts the file at `path` with these arguments.
-    pub fn command(&self, path: &Path, arguments: &[OsString]) -> Command {
+    /// The command that starts the file at `path` with these arguments, in the `confinement` with this description.
+    pub fn command(&self, confinement: Option<BorrowedFd<'_>>, path: &Path, arguments: &[OsString]) -> Command {
         let mut command = Command::new(self.starter);
-        command.arg(self.options()).arg(path).arg(self.name).args(arguments);
+        command.args(confinement.map(confining_word)).arg(self.options()).arg(path).arg(self.name).args(arguments);
         command
     }
 
     /// Returns the exec wrapper that a debugger puts before its own command line for the program. The loader drops the
     /// first word of that command line. `carriers` names the variables whose values are the entries of the program's
     /// environment.
-    pub fn wrapper(&self, carriers: &[OsString], path: &Path, name: &OsStr) -> Vec<OsString> {
-        let mut words = vec![self.starter.into(), format!("{}{DEBUGGER}", self.options()).into()];
+    pub fn wrapper(&self, launch: &Launch<'_>, carriers: &[OsString]) -> Vec<OsString> {
+        let (path, name) = (launch.path, launch.command.first().map_or(launch.path.as_os_str(), OsString::as_os_str));
+        let mut words = vec![self.starter.into()];
+        words.extend(launch.confinement.map(confining_word));
+        words.push(format!("{}{DEBUGGER}", self.options()).into());
         words.extend_from_slice(carriers);
         words.extend([END.into(), path.into(), self.name.into(), name.into()]);
         words
     }
+}
+
+fn confining_word(description: BorrowedFd<'_>) -> OsString {
+    format!("{}{}", confinement::ARGUMENT, description.as_raw_fd()).into()
 }
 
 /// Chooses the layout parameters for a new recording of the program at `path`.

@@ -37,6 +37,7 @@ fn launch(
     let RecordOptions { program, runtime, .. } = *options;
     let (path, command, library) = (&program.path, &program.command, &runtime.library);
     let launch = Launch {
+        confinement: None,
         path,
         command,
         environment,

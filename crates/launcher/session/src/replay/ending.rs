@@ -307,7 +307,8 @@ impl Run<'_> {
 
     fn output_closed(&self) -> Option<Ending> {
         let error = self.shared.control().echo_errno.load(Relaxed);
-        (error != 0).then(|| Ending::OutputClosed(Errno::from_raw_os_error(error.cast_signed())))
+        // The program can write any number there.
+        (1..4096).contains(&error).then(|| Ending::OutputClosed(Errno::from_raw_os_error(error.cast_signed())))
     }
 
     fn compare(&self, outcome: Outcome, watch: &Watchdog) -> Ending {

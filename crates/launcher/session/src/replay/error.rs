@@ -25,6 +25,18 @@ pub enum ReplayError {
         .0.display()
     )]
     WouldRunAgain(PathBuf),
+    /// The trace is packed, and the user has not allowed its programs to run without confinement.
+    #[error(
+        "replay {}: {cause}, so the packed programs would run with all your rights; add --allow-unconfined if you trust \
+         their author",
+        folder.display()
+    )]
+    Unconfined {
+        /// The trace.
+        folder: PathBuf,
+        /// What the machine lacks.
+        cause: relive_confinement::Unavailable,
+    },
     /// The runtime has found that this statement does not hold.
     #[error("replay: internal error: the invariant \"{0}\" is broken; please report this")]
     BrokenInvariant(String),

@@ -11,9 +11,12 @@ impl Replayer {
     /// Refuses such a replay unless the user has asked for it. Every start of a program passes here.
     ///
     /// # Errors
-    /// [`ReplayError::WouldRunAgain`].
+    /// [`ReplayError::WouldRunAgain`]; [`ReplayError::Unconfined`] for a packed trace that cannot be confined here.
     pub fn check_consent(&self) -> Result<(), ReplayError> {
-        if self.recording.manifest.environment_recorded || self.allow.run_again {
+        if self.recording.manifest.environment_recorded {
+            return self.check_confinement();
+        }
+        if self.allow.run_again {
             return Ok(());
         }
         Err(ReplayError::WouldRunAgain(self.folder.clone()))

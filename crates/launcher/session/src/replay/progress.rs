@@ -22,5 +22,5 @@ impl Progress {
 }
 
 fn complete(turns: &[TurnSlot]) -> u64 {
-    turns.iter().map(|slot| slot.events.load(Relaxed)).sum()
+    turns.iter().map(|slot| slot.events.load(Relaxed)).fold(0, u64::saturating_add)
 }

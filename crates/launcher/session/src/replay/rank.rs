@@ -84,10 +84,10 @@ impl Replayer {
             printed.share(&shared.control().output_copies);
         }
         let service = Service::start(Arc::clone(&shared), folder.clone(), series, None)?;
-        let control = shared.path();
+        let confined = self.confine(&shared)?;
         let start = derived.as_ref().and_then(|manifest| manifest.start.as_ref());
         let start = start.map(|start| Start::recorded(&self.runtime.starter, start));
-        let launch = Launch { start, ..self.launch(&control, &arguments, &environment) };
+        let launch = Launch { start, ..self.launch(&confined, &arguments, &environment) };
         let started = blocked.with_original_state(|| launch.start());
         let started = started.map_err(|cause| ReplayError::Start { path: self.program.clone(), cause })?;
         let watched = SupervisedChild::new(started.child)?;
@@ -150,7 +150,7 @@ impl Replayer {
         }
         rank.options.fetch_or(self.order_options, Relaxed);
         if let Some(spool) = &self.spool {
-            spool.install(&rank.spool);
+            spool.install(&rank.spool, self.is_confined());
         }
         if self.allow.other_data {
             rank.options.fetch_or(option::ANY_DATA, Relaxed);

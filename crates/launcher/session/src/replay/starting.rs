@@ -1,8 +1,9 @@
 //! Writes the plan of a replay into a new control block, and starts the program on it.
 
-use super::{Policy, ReplayError, Replayer, crashes, logging};
+use super::{Confined, Policy, ReplayError, Replayer, crashes, logging};
 use crate::record::membarrier_flag;
 use relive_binaries::ordered_accesses::OrderedAccesses;
+use relive_confinement::Confinement;
 use relive_control_block::control_block::{ControlBlock, Setup};
 use relive_control_block::scan_cache;
 use relive_processes::cpuid;
@@ -19,7 +20,6 @@ use relive_trace::plan_builder::PlanBuilder;
 use relive_trace::recording::Snapshot;
 use std::ffi::OsString;
 use std::io::Write;
-use std::path::Path;
 use std::process::Child;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -142,7 +142,7 @@ impl Replayer {
         start: Option<&Snapshot>,
     ) -> Result<Child, ReplayError> {
         self.note_terminals(shared);
-        let (control, arguments, environment) = (shared.path(), self.arguments(), self.environment());
+        let (confined, arguments, environment) = (self.confine(shared)?, self.arguments(), self.environment());
         // With recorded inputs, the runtime echoes the program's output itself and needs standard error for its own
         // messages.
         let silent = self.instrument.flags & flag::SILENT != 0 && !self.recording.manifest.environment_recorded;
@@ -151,7 +151,7 @@ impl Replayer {
             capture,
             silent,
             output: self.instrument.output.as_deref(),
-            ..self.launch(&control, &arguments, &environment)
+            ..self.launch(&confined, &arguments, &environment)
         };
         // Replayed threads hand the turn to each other constantly, so ask for short time slices in case the machine is
         // busy.
@@ -165,10 +165,10 @@ impl Replayer {
         self.instrument.output.is_some()
     }
 
-    /// How the program is started on the control block at the path `control`.
+    /// How the program is started once it is [`Self::confine`]d.
     pub fn launch<'a>(
         &'a self,
-        control: &'a Path,
+        confined: &'a Confined,
         arguments: &'a [OsString],
         environment: &'a [(OsString, OsString)],
     ) -> Launch<'a> {
@@ -178,12 +178,13 @@ impl Replayer {
             command: arguments,
             environment: Some(environment),
             folder: Some(&self.working_directory),
-            library: &self.runtime.library,
-            control,
+            library: &confined.runtime.library,
+            control: &confined.control,
+            confinement: confined.confinement.as_ref().map(Confinement::description),
             capture: false,
             silent: false,
             output: None,
-            start: start.map(|start| Start::recorded(&self.runtime.starter, start)),
+            start: start.map(|start| Start::recorded(&confined.runtime.starter, start)),
         }
     }
 

@@ -58,7 +58,7 @@ impl Reader<'_> {
 
     fn last_state(&self, inspector: &mut Inspector<'_>, at: Moment) -> Result<Last, EngineError> {
         let step = inspector.go_to(at)?;
-        Ok(self.ask(&View { recording: self.recording, halt: &inspector.halt()? }, &step, |python| {
+        Ok(self.ask(&View { replayer: self.replayer, halt: &inspector.halt()? }, &step, |python| {
             let runs_test = python.runs_test();
             let failed = if runs_test { Vec::new() } else { python.failed_tests() };
             Last { handled: python.handled(), has_runner: python.has_runner(), runs_test, failed }
@@ -102,7 +102,8 @@ impl Reader<'_> {
         let call = if mark.is_some() && uncaught.is_none() { exit_call(inspector, &landmarks, &end)? } else { None };
         let last =
             if uncaught.is_none() { self.last_state(inspector, call.unwrap_or(end.at))? } else { Last::default() };
-        let has_threads = self.recording.process_of(end.thread).is_some_and(|process| process.threads.len() > 1);
+        let has_threads =
+            self.replayer.recording().process_of(end.thread).is_some_and(|process| process.threads.len() > 1);
         let mut caught = Caught::default();
         if has_threads || last.has_runner {
             let failed = (last.has_runner && !last.runs_test).then_some(&last.failed[..]);
