@@ -9,8 +9,9 @@ use crate::{embedded, exit, message};
 use anyhow::{Result, bail};
 use clap::Args;
 use relive_scrub::{Replays, Watch};
+use relive_session::replay::Allow;
 use relive_store::file_store::copies;
-use relive_store::pack;
+use relive_store::{pack, packed};
 use relive_trace::manifest::Manifest;
 use relive_trace::packed::EXTENSION;
 use std::path::PathBuf;
@@ -63,9 +64,10 @@ pub(super) fn run(options: &PackArgs) -> Result<u8> {
             .map_err(Into::into)
     } else {
         let watch: Watch<'_> = if options.quiet { &|_, _| Box::new(()) } else { &progress::watch_replays };
-        let runtime = embedded::runtime()?;
-        let scrubbed =
-            relive_scrub::pack(&folder, &to, &options.released.keep, &Replays::new(&runtime, allow, watch), progress);
+        // The trials run on an unpacked copy, which is as trustworthy as the trace.
+        let (runtime, unconfined) = (embedded::runtime()?, allow.unconfined || !packed::is_unpacked(&folder));
+        let replays = Replays::new(&runtime, Allow { unconfined, ..allow }, watch);
+        let scrubbed = relive_scrub::pack(&folder, &to, &options.released.keep, &replays, progress);
         scrubbed.map(|scrubbed| (scrubbed.stats, scrubbed.lines()))
     };
     bar.finish_and_clear();

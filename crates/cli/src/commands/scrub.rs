@@ -1,6 +1,6 @@
 //! `relive scrub`: blanks the secrets in reports.
 
-use crate::flags::Released;
+use crate::flags::{Released, Trust};
 use crate::{embedded, exit, open, progress};
 use anyhow::{Context, Result};
 use clap::Args;
@@ -23,6 +23,8 @@ pub(crate) struct ScrubArgs {
     /// Blank only what looks like a credential
     #[arg(long)]
     only_credentials: bool,
+    #[command(flatten)]
+    trust: Trust,
 }
 
 /// Copies standard input to standard output, without its secrets.
@@ -30,8 +32,8 @@ pub(super) fn run(options: &ScrubArgs) -> Result<u8> {
     let mut text = Vec::new();
     io::stdin().read_to_end(&mut text).context("read standard input")?;
     let trace = options.trace.as_deref().map(|named| open::find_to_replay(Some(named))).transpose()?;
-    let runtime = embedded::runtime()?;
-    let replays = Replays::new(&runtime, Allow::default(), &progress::watch_replays);
+    let (runtime, allow) = (embedded::runtime()?, Allow { unconfined: options.trust.unconfined, ..Allow::default() });
+    let replays = Replays::new(&runtime, allow, &progress::watch_replays);
     let secrets = Secrets::find(trace.as_deref(), &replays).map_err(exit::of_scrubbing)?;
     let least = if options.only_credentials { Class::Credential } else { Class::Variable };
     crate::output::print(|out| out.write_all(&secrets.blank(&text, &options.released.keep, least)))?;

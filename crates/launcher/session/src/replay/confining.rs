@@ -90,7 +90,8 @@ impl Replayer {
             rules.share(Right::Execute, file.as_fd())?;
         }
         let scratch = [shared.scratch(), self.instrument.races.as_deref(), self.instrument.event_log.as_deref()];
-        for path in scratch.into_iter().flatten() {
+        let call_log = self.instrument.call_log.as_ref().map(|(path, _)| path.as_path());
+        for path in scratch.into_iter().flatten().chain(call_log) {
             rules.allow(Right::Write, path)?;
         }
         for file in shared.descriptors().into_iter().chain(self.spool.iter().flat_map(|spool| spool.descriptors())) {

@@ -358,9 +358,11 @@ impl<'a> ReportContext<'a> {
     fn divergence_location(&mut self, thread: u32, address: u64, in_call: bool) -> Option<String> {
         let slot = self.shared.turns().get(thread as usize)?;
         let (pid, tid) = (slot.pid.load(Relaxed), slot.tid.load(Relaxed));
+        // The replay may have named any process, and this one is stopped with `ptrace`.
+        let is_member = self.shared.is_mapped_by(pid);
         let places = self.symbolizer_of(pid);
         if address == 0 || in_call && !places.is_program_code(address) {
-            thread_pc::diverged_thread(places, pid, tid)
+            is_member.then(|| thread_pc::diverged_thread(places, pid, tid))?
         } else {
             places.call_site(address)
         }
@@ -369,7 +371,7 @@ impl<'a> ReportContext<'a> {
     fn thread_location(&mut self, slot: &TurnSlot) -> Option<String> {
         let (pid, tid) = (slot.pid.load(Relaxed), slot.tid.load(Relaxed));
         if slot.state.load(Acquire) == turn::RUNNING {
-            return thread_pc::thread(self.symbolizer_of(pid), pid, tid);
+            return self.shared.is_mapped_by(pid).then(|| thread_pc::thread(self.symbolizer_of(pid), pid, tid))?;
         }
         let address = slot.pc.load(Relaxed);
         self.symbolizer_of(pid).call_site(address)
