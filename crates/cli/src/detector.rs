@@ -25,7 +25,6 @@ use relive_session::replay::{Allow, OUT_OF_TIME, Replayer};
 use relive_store::{process_tree, source_facts};
 use relive_trace::manifest::Level;
 use relive_trace::recording::Recording;
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -163,7 +162,6 @@ pub(crate) fn analyse_until_stopped(
             ));
         }
     }
-    let unseen = unseen_programs(replayer.recording(), folder)?;
     let after_end = after_early_end(replayer.recording());
     missing::report(&process_tree::cut_off(replayer.recording(), folder), 0, false);
     let (level, program) = (manifest.level, manifest.program.path.as_path().to_owned());
@@ -175,8 +173,7 @@ pub(crate) fn analyse_until_stopped(
     };
     let options = with_sources(options, &replayer);
     let mut analysis = run_detector(replayer, &options, settings, extras)?;
-    analysis.found.complete &= unseen.is_empty();
-    analysis.found.unobserved.extend(unseen.into_iter().chain(after_end));
+    analysis.found.unobserved.extend(after_end);
     if let Some(signal) = analysis.interrupted.filter(|&signal| signal != OUT_OF_TIME) {
         return Ok((Report::new(&analysis.found, &options), Err(exit::of_signal(signal))));
     }
@@ -202,10 +199,6 @@ pub(crate) fn analyse_until_stopped(
     Ok((report, Ok(known)))
 }
 
-pub(crate) fn has_analysable_process(recording: &Recording) -> bool {
-    recording.processes().any(|process| !recording.is_at_syscall_level(process.index))
-}
-
 /// The part of the run that a recording lacks if it has stopped early, as at a limit.
 fn after_early_end(recording: &Recording) -> Option<RawUnobserved> {
     recording.ends_early().then(|| {
@@ -213,24 +206,6 @@ fn after_early_end(recording: &Recording) -> Option<RawUnobserved> {
             format!("the rest of the run, since the recording ends early: {}", describe::why_it_ends(recording, None));
         RawUnobserved { what, count: 1 }
     })
-}
-
-/// Names the programs whose synchronisation the trace lacks. Fails if all do.
-fn unseen_programs(recording: &Recording, folder: &Path) -> Result<Vec<RawUnobserved>> {
-    let mut unseen = process_tree::members(recording, folder);
-    unseen.retain(|member| recording.is_at_syscall_level(member.index));
-    let names: BTreeSet<String> = unseen.iter().map(|member| relive_timeline::printable(member.name())).collect();
-    if let Some(name) = names.first()
-        && !has_analysable_process(recording)
-    {
-        bail!(
-            "look for races in {}: {name} ran at the syscall level, which shows no synchronisation; record a program that \
-             is linked dynamically against glibc with --level sync, or use `go build -race`",
-            folder.display()
-        );
-    }
-    let gap = |name| RawUnobserved { what: format!("the program {name}, which ran at the syscall level"), count: 1 };
-    Ok(names.iter().map(gap).collect())
 }
 
 /// Suggests another level if `program` has plain accesses to atomic or volatile variables, which the sync level does
@@ -281,6 +256,9 @@ pub(crate) fn race_breakpoints(folder: &Path, name: &str, settings: &Settings<'_
             count => bail!("{}: there is no race {name} among the {count} that `relive races` lists", folder.display()),
         }
     };
+    if Recording::open(folder)?.first_at_syscall_level().is_some() {
+        bail!("{}: --at-race needs a trace of another level than the syscall level", folder.display());
+    }
     if !settings.quiet {
         message::say(format_args!("going to race {}: replaying once more to locate its accesses", race.number));
     }

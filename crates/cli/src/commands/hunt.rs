@@ -183,9 +183,9 @@ pub(super) fn run(options: &HuntArgs) -> Result<u8> {
         bail!("hunt: --vary clock ends a day during a stall; leave out --max-stall 0");
     }
     let is_unseen = program.lacks_glibc().is_some() || program.obstacle_to_environment(false).is_some();
-    if options.races && (is_unseen || options.level.as_deref() == Some("syscall")) {
+    if options.races && is_unseen {
         bail!(
-            "hunt in {}: it runs at the syscall level, which shows no races; leave out --races",
+            "hunt in {}: the race detector cannot analyse static, musl and Go programs; leave out --races",
             program.path.display()
         );
     }

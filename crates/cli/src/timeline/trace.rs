@@ -168,7 +168,7 @@ impl Trace {
         }
         for (rank, replayer) in self.replayers().iter().enumerate() {
             let races = match races {
-                Some(settings) if self.has_inputs() && detector::has_analysable_process(replayer.recording()) => {
+                Some(settings) if self.has_inputs() => {
                     detector::saved_or_found(replayer.folder(), settings.allow, settings.quiet)?
                 }
                 _ => None,

@@ -34,10 +34,15 @@ pub(crate) fn tests() -> Vec<Test> {
             // The guest's volatile variables would make `auto` choose the serial level.
             let default: &[&str] = if case.guest == "untranslated.c" { &["--level=sync"] } else { &[] };
             // The detector works differently on a serial trace, which not all of these programs get by themselves.
-            for (module, tier, flags) in [("cases", tier, default), ("serial_cases", Tier::Matrix, &["--level=serial"])]
-            {
+            let serial = ("serial_cases", Tier::Matrix, &["--level=serial"][..]);
+            let syscall = (
+                "syscall_cases",
+                if index == 0 && *count == 1 { Tier::Full } else { Tier::Matrix },
+                &["--level=syscall"][..],
+            );
+            for (module, tier, flags) in [("cases", tier, default), serial, syscall] {
                 // The serial level refuses code that cannot be translated.
-                if module == "serial_cases" && case.guest == "untranslated.c" {
+                if module != "cases" && case.guest == "untranslated.c" {
                     continue;
                 }
                 let name = name.clone();

@@ -36,13 +36,14 @@ fn judge(case: &Case, recording: &Recording, settings: &Settings) -> Result<(), 
     if ended.status != Some(CLEAN) && ended.status != Some(RACES) && !is_undecided {
         return Err(format!("relive races: {}\n{}", ended.status_text(), ended.stderr_tail()));
     }
-    let may_be_partial = case.may_diverge || case.partial;
+    let is_whole = case.whole_at_syscall_level && settings.flags.contains(&"--level=syscall");
+    let may_be_partial = case.may_diverge || case.partial && !is_whole;
     let report = Report::parse(&ended.stdout, may_be_partial).map_err(|cause| format!("{cause}\n{}", ended.text()))?;
     compare(case, &report)?;
-    if case.partial && report.complete {
+    if case.partial && !is_whole && report.complete {
         return Err("the report claims to be complete".to_owned());
     }
-    if let Some(words) = &case.unobserved
+    if let Some(words) = case.unobserved.as_ref().filter(|_| !is_whole)
         && !report.unobserved.iter().any(|one| one.count > 0 && one.what.contains(words))
     {
         return Err(format!("not listed as unobserved: {words}; listed: {:?}", report.unobserved));

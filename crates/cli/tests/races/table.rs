@@ -57,6 +57,9 @@ pub(crate) struct Case {
     /// Whether the report must say that it is not complete.
     #[serde(default)]
     pub(crate) partial: bool,
+    /// Whether it is complete all the same at the syscall level.
+    #[serde(default)]
+    pub(crate) whole_at_syscall_level: bool,
     /// Text that the report must list as unobserved.
     #[serde(default)]
     pub(crate) unobserved: Option<String>,

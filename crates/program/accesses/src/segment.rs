@@ -77,7 +77,9 @@ impl<S: Sink> Segment<'_, '_, '_, S> {
     }
 
     /// Forgets the open tracked call. Needed after the thread has run code that was translated without call tracking.
+    /// The library may have been mapped meanwhile.
     pub fn forget_call(&mut self) {
+        crate::calls::attach(self.memory, &self.accesses.sink.library());
         self.memory.set_word(word::RETURNS, 0);
     }
 

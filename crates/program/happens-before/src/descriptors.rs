@@ -19,6 +19,8 @@ pub enum Channel {
     Files,
     /// All sockets except socket pairs.
     Sockets,
+    /// What stdio writes to a file. Looking up a name does not show that, so two threads that log are not ordered by a `stat`.
+    Streams,
     /// A pipe, socket pair, eventfd, timerfd or epoll instance, by its serial number.
     Private(u64),
 }
@@ -45,7 +47,8 @@ impl Channel {
                 Self::Unknown => 1,
                 Self::Files => 2,
                 Self::Sockets => 3,
-                Self::Private(number) => 4 + number,
+                Self::Streams => 4,
+                Self::Private(number) => 5 + number,
             }
     }
 }

@@ -6,7 +6,9 @@ mod objects;
 mod observed;
 
 pub(crate) use objects::uses_object;
-pub(crate) use observed::{has_openmp, is_of_cxx_runtime, is_of_libatomic, is_of_program, mapping_of_code};
+pub(crate) use observed::{
+    has_openmp, is_of_cxx_runtime, is_of_libatomic, is_of_program, mapping_of_code, mapping_to_search,
+};
 
 use crate::host::ObservedProcess;
 use crate::{AccessLog, Content, Touch, atomics};
@@ -14,7 +16,7 @@ use constants::Constants;
 use core::mem::MaybeUninit;
 use core::ops::Range;
 use core::ptr::NonNull;
-use core::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
 use relive_accesses::atomics::{AtomicAccess, Atomicity};
 use relive_accesses::{
     Accesses, COUNTED, Kind, Later, LineMetadata, Segment, Sink, Tables, TrackedCall, TrackedFunction, WatchedAccess,
@@ -24,6 +26,8 @@ use relive_dbi::{Context, Engine, Error, RemoteToolMemory};
 use relive_happens_before::{Line, StickyRead, split_lines};
 use relive_patch::atomics::original;
 use relive_rt::environment::memory::is_runtime_mapping;
+use relive_rt::state::level;
+use relive_rt::syscall_level::functions;
 use relive_rt::tools::dbi::{engine, map};
 use relive_sys::image::address_map::STUB_AREA;
 use relive_sys::linux::maps;
@@ -31,7 +35,7 @@ use relive_sys::linux::signal::is_own_code;
 use relive_sys::sync::lock::Lock;
 use relive_trace::races::word::not_translated;
 
-type AccessEngine = Engine<ObservedProcess, Accesses<'static, Watcher>>;
+pub(crate) type AccessEngine = Engine<ObservedProcess, Accesses<'static, Watcher>>;
 
 static ENGINE: AtomicPtr<AccessEngine> = AtomicPtr::new(core::ptr::null_mut());
 static TABLES: Tables = Tables::new();
@@ -102,11 +106,17 @@ impl Sink for Watcher {
     }
 
     fn is_hooked(&self, ip: u64) -> bool {
-        crate::is_hooked(ip)
+        functions::is_hooked(ip) || crate::is_hooked(ip)
     }
 
     fn hook(&self, context: &Context) {
-        crate::hook(context);
+        if !functions::is_on() {
+            return crate::hook(context);
+        }
+        // A hook that is no entry is a return, and a stack should name the call.
+        let ip = context.ip - u64::from(crate::hooks::entry_at(context.ip).is_none());
+        level::with_program_registers(Context { ip, ..*context }, || crate::hook(context));
+        functions::hook(context);
     }
 
     fn variables(&self) -> Option<u64> {
@@ -158,11 +168,22 @@ impl Sink for Watcher {
     }
 }
 
-/// Runs the process translated from now on, with its accesses instrumented.
-///
-/// # Safety
-/// As for [`super::begin`].
-pub(super) unsafe fn begin(dispatched: bool) -> Result<(), Error> {
+/// Looks up the functions of libc, once. At the syscall level the dynamic loader has yet to map it when the process starts.
+fn look_up() {
+    static IS_DONE: AtomicBool = AtomicBool::new(false);
+    if IS_DONE.swap(true, Ordering::Relaxed) {
+        return;
+    }
+    crate::tls::look_up(level::program_thread_pointer());
+    observed::look_up();
+    calls::look_up();
+    if crate::may_speculate() {
+        *CONSTANTS.lock() = Constants::mapped();
+    }
+}
+
+/// Creates the translator that instruments the accesses.
+pub(super) fn create() -> Result<&'static AccessEngine, Error> {
     let lines: &'static [_] = crate::watched_lines().leak();
     let slots = (lines.len() * 2).next_power_of_two().max(64);
     let memory = map(slots * size_of::<AtomicU64>()).ok_or(Error::Memory)?;
@@ -175,11 +196,10 @@ pub(super) unsafe fn begin(dispatched: bool) -> Result<(), Error> {
         let watched = tool.watch(line);
         assert!(watched.is_ok(), "there are twice as many slots as watched lines");
     }
-    observed::look_up();
-    calls::look_up();
-    objects::look_up();
-    if crate::may_speculate() {
-        *CONSTANTS.lock() = Constants::mapped();
+    if !level::is_syscall_level() {
+        crate::hooks::look_up();
+        objects::look_up();
+        look_up();
     }
     maps::each(|range| {
         // The runtime's mappings and the patch stubs hold no program data. Their shadow coincides with that of the heap
@@ -193,8 +213,7 @@ pub(super) unsafe fn begin(dispatched: bool) -> Result<(), Error> {
     });
     let engine = engine(ObservedProcess, tool)?;
     ENGINE.store(core::ptr::from_ref(engine).cast_mut(), Ordering::Release);
-    // SAFETY: the caller guarantees that this is the only thread, at start-up.
-    unsafe { engine.begin(dispatched) }
+    Ok(engine)
 }
 
 fn access_engine() -> &'static AccessEngine {
@@ -210,6 +229,7 @@ const INSTRUMENTED_VIEW: u8 = 1;
 pub(crate) fn switch_view() {
     let (engine, uninstrumented) = (access_engine(), crate::is_uninstrumented());
     if !uninstrumented {
+        look_up();
         // SAFETY: the calling thread is attached and outside the code cache.
         engine.tool().segment(&mut unsafe { engine.tool_memory() }).forget_call();
     }
@@ -375,7 +395,7 @@ impl<F: FnMut(&[Line])> Batch<F> {
 /// natively.
 pub(crate) fn registers() -> ([u64; 16], u64) {
     // SAFETY: the calling thread is attached and outside the code cache.
-    let context = unsafe { access_engine().context() };
+    let context = level::program_registers().unwrap_or_else(|| unsafe { access_engine().context() });
     (context.general, context.ip)
 }
 

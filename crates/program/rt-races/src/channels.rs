@@ -60,7 +60,11 @@ impl Channels {
         match target {
             IoTarget::Unknown => Channel::Unknown,
             IoTarget::Names => Channel::Files,
-            IoTarget::Descriptor(descriptor) | IoTarget::Stream(descriptor) => self.descriptors.channel(descriptor),
+            IoTarget::Descriptor(descriptor) => self.descriptors.channel(descriptor),
+            IoTarget::Stream(descriptor) => match self.descriptors.channel(descriptor) {
+                Channel::Files | Channel::Unknown => Channel::Streams,
+                other => other,
+            },
         }
     }
 
@@ -82,6 +86,7 @@ impl Channels {
     /// Follows a system call of thread `me`.
     pub(super) fn follow(&mut self, me: u32, call: &Syscall<'_>) {
         if let Some(mut channels) = self.observed_by(call) {
+            channels.extend((call.effect == Effect::Reads || channels != [Channel::Files]).then_some(Channel::Streams));
             channels.sort_unstable();
             channels.dedup();
             self.observed.insert(me, channels);

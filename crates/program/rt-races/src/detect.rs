@@ -112,6 +112,11 @@ impl Found {
 
 static STATE: AtomicPtr<Detector> = AtomicPtr::new(core::ptr::null_mut());
 
+/// Whether the trace has the events of pthreads, from which two speculations learn what will happen next.
+fn has_events() -> bool {
+    !relive_rt::state::level::is_syscall_level()
+}
+
 /// The key that identifies an object in the vector clocks.
 fn key(cell: &ObjectClock) -> u64 {
     object_clock::address(cell)
@@ -143,7 +148,7 @@ impl Detector {
             entry_lock: EntryLock::new(threads),
             process_exit: ProcessExit::new(),
             last_reads: LastReads::new(),
-            quiescence: Quiescence::new(sticky.may_speculate()),
+            quiescence: Quiescence::new(sticky.may_speculate() && has_events()),
             sticky,
             atomic_edges: AtomicEdges::load(pass),
             repeated_releases: Lock::default(),

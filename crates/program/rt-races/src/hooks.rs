@@ -16,6 +16,7 @@ use core::ops::Range;
 use relive_dbi::Context;
 use relive_patch::analysis::functions::{File, each_function, each_function_start};
 pub(super) use relive_rt::gate::allocators::word_at;
+use relive_rt::state::level::is_syscall_level;
 use relive_sys::image::real_symbol::next_default_symbol;
 use relive_sys::interpose::wrappers;
 use relive_sys::linux::signal::is_own_code;
@@ -99,9 +100,11 @@ impl Table {
             let place = |offset: usize| {
                 Some(range.start.wrapping_add(offset.wrapping_sub(first))).filter(|address| range.contains(address))
             };
+            // At the other levels the runtime intercepts libc's allocator.
+            let of_libc: &[&[u8]] = if is_syscall_level() { &[b"malloc"] } else { &[] };
             let mut has_allocator = false;
-            each_function(file.bytes(), &[prefixes, allocators::MARKERS].concat(), |name, code| {
-                has_allocator |= allocators::MARKERS.contains(&name);
+            each_function(file.bytes(), &[prefixes, allocators::MARKERS, of_libc].concat(), |name, code| {
+                has_allocator |= allocators::MARKERS.contains(&name) || of_libc.contains(&name);
                 if let (Some(address), Ok(name)) = (place(code.start), str::from_utf8(name)) {
                     self.insert(address as u64, name);
                 }
@@ -153,7 +156,7 @@ pub(crate) fn is_hooked(ip: u64) -> bool {
     }
     let mut table = TABLE.lock();
     if !table.searched.iter().any(|mapping| mapping.contains(&ip))
-        && let Some(mapping) = access_tool::mapping_of_code(ip)
+        && let Some(mapping) = access_tool::mapping_to_search(ip)
     {
         table.search(&mapping);
     }

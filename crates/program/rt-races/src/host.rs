@@ -2,7 +2,7 @@
 
 use core::ops::Range;
 use core::ptr::NonNull;
-use relive_dbi::{Error, Host, Reserve, Scheduler};
+use relive_dbi::{Error, Host, Kernel, Reserve, Scheduler};
 use relive_rt::tools::dbi::Process;
 
 /// The runtime's host, which also tells the detector of exits, forks and changed mappings.
@@ -19,6 +19,10 @@ impl Host for ObservedProcess {
 
     fn scheduler(&self) -> Option<&dyn Scheduler> {
         Process.scheduler()
+    }
+
+    fn kernel(&self) -> Option<&dyn Kernel> {
+        Process.kernel()
     }
 
     fn thread_memory(&self, reserve: Reserve) -> Option<NonNull<u8>> {

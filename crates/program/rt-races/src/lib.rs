@@ -14,7 +14,7 @@
 //! ([`edges`]).
 //!
 //! The detector runs natively (`relive_dbi::native`) with all signals deferred, while the rest of the runtime is
-//! translated. When race detection is off, each hook costs one flag test.
+//! translated. At the syscall level all of the runtime runs natively. When race detection is off, each hook costs one flag test.
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
@@ -34,6 +34,7 @@ mod hooks;
 mod host;
 mod identify;
 mod last_reads;
+mod libc;
 mod memory;
 mod misuse;
 mod observer;
@@ -50,6 +51,7 @@ mod spinning;
 mod thread_names;
 mod tls;
 mod translator;
+mod unseen;
 
 pub(crate) use content::Content;
 use core::ops::Range;
@@ -58,12 +60,12 @@ pub(crate) use hooks::is_hooked;
 pub(crate) use identify::{is_hot, is_saturated};
 pub use observer::RaceDetector;
 pub(crate) use openmp::follows_constructs as follows_openmp_constructs;
-use relive_dbi::Error;
+use relive_dbi::{Emulator, Error};
 pub(crate) use relive_happens_before::Touch;
 use relive_order::Kind;
 use relive_rt::gate::observer::Interest;
 use relive_rt::state::object_clock::ObjectClock;
-use relive_rt::state::{control, thread};
+use relive_rt::state::{control, level, thread};
 use relive_trace::control::flag;
 pub(crate) use single_threaded::{has_one_thread, is_uninstrumented};
 use thread_names::Name;
@@ -162,21 +164,43 @@ enum Pass {
 /// # Safety
 /// Must be called once, at start-up, while the initial thread is the only thread.
 pub unsafe fn begin(dispatched: bool) -> Option<Result<(), Error>> {
-    let has_memory = Detector::begin(wanted()?, thread::current().index.get());
-    hooks::look_up();
-    tls::look_up(thread::current().handle.get() as u64);
+    let pass = wanted()?;
+    // SAFETY: guaranteed by the caller.
+    Some(begin_pass(pass, |engine| unsafe { engine.begin(dispatched) }))
+}
+
+/// Like [`begin`] at the syscall level, where the caller starts the translator. The process may begin at a snapshot.
+pub fn begin_emulated(is_restored: bool) -> Option<&'static dyn Emulator> {
+    let pass = wanted()?;
+    if let Some(why) = unseen::obstacle(is_restored) {
+        unseen::report(pass, why);
+        return None;
+    }
+    begin_pass(pass, |engine| Ok(engine as &dyn Emulator)).ok()
+}
+
+fn begin_pass<T>(
+    pass: Pass,
+    start: impl FnOnce(&'static access_tool::AccessEngine) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let has_memory = Detector::begin(pass, thread::current().index.get());
     Interest::Accesses.declare();
     if Detector::get().follows_atomic_edges() {
         Interest::OrderedAccesses.declare();
     }
-    // SAFETY: guaranteed by the caller.
-    let begun = if has_memory { unsafe { access_tool::begin(dispatched) } } else { Err(Error::Memory) };
+    let begun = if has_memory { access_tool::create().and_then(start) } else { Err(Error::Memory) };
     if begun.is_err() {
         Interest::Accesses.withdraw();
         release_epoch::end();
         Detector::get().report_native_run();
     }
-    Some(begun)
+    begun
+}
+
+/// Calls `function` with `data` outside the translator.
+#[inline(always)]
+fn native(function: extern "C" fn(usize), data: usize) {
+    if level::is_syscall_level() { function(data) } else { relive_dbi::native(function, data) }
 }
 
 /// Whether the calling thread runs glibc's allocator. Its calls of `memset` and `memcpy` are instrumented, but touch
@@ -194,7 +218,7 @@ fn range(start: usize, bytes: usize) -> Range<u64> {
 fn dispatch(detector_event: &DetectorEvent<'_>) {
     // Foreign threads are ignored.
     if thread::current_if_known().is_some() {
-        relive_dbi::native(handle_natively, core::ptr::from_ref(detector_event).addr());
+        native(handle_natively, core::ptr::from_ref(detector_event).addr());
     }
 }
 

@@ -2,9 +2,10 @@
 
 use crate::detect::{Detector, OrderedAccess, mutexes};
 use crate::{
-    DetectorEvent, channels, dispatch, edges, hand_overs, has_one_thread, is_in_allocator, is_on, misuse, process_ends,
-    range, redundant_unlocks, release_epoch, thread_names,
+    DetectorEvent, channels, dispatch, edges, hand_overs, has_one_thread, is_in_allocator, is_on, misuse, native,
+    process_ends, range, redundant_unlocks, release_epoch, thread_names,
 };
+use relive_happens_before::Kind as Misuse;
 use relive_order::Kind;
 use relive_rt::gate::observer::Observer;
 use relive_rt::gate::operation::Action;
@@ -62,14 +63,15 @@ impl Observer for RaceDetector {
             // SAFETY: the name is a string.
             Action::NamesThread(thread, name) => unsafe { named(thread, name.as_ptr().addr()) },
             Action::UsesFutex(word) if control::has_flag(flag::RACES) => {
-                return relive_dbi::native(note_variable, word);
+                return native(note_variable, word);
             }
             Action::EndsRun => return Detector::get().run_ends(),
-            Action::LeavesImage => return relive_dbi::native(report_process_end, 0),
+            Action::LeavesImage => return native(report_process_end, 0),
             Action::InstallsHandler(signal) => return hand_overs::installs_handler(signal),
             Action::StartsHandler(signal) => return hand_overs::starts_handler(signal),
             Action::LeavesStreamBuffer(ref buffer) => return hand_overs::leaves_stream_buffer(buffer.clone()),
             Action::UnlocksForeignMutex(mutex) => return misuse::unlocks_foreign_mutex(mutex),
+            Action::DestroysLockedMutex(mutex) => DetectorEvent::Misuse(Misuse::DestroyedLocked, mutex as u64),
             _ => return,
         };
         dispatch(&event);
@@ -89,7 +91,7 @@ impl Observer for RaceDetector {
 
     #[inline(always)]
     fn replayed_mutex(&self, kind: Kind, cell: &ObjectClock) {
-        let by = |function| relive_dbi::native(function, core::ptr::from_ref(cell).addr());
+        let by = |function| native(function, core::ptr::from_ref(cell).addr());
         match kind {
             Kind::Lock if release_epoch::is_enabled() => {
                 if !release_epoch::adds_no_edge(cell) {

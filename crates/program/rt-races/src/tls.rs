@@ -3,11 +3,12 @@
 //! glibc places the TLS of the program and of all initially loaded libraries in one static block. The order depends on
 //! what was requested when, and only the loader knows it. Libraries loaded later keep their TLS in heap blocks.
 //!
-//! The loader is queried at start-up, because at exit its lock may be held or the loader may be gone.
+//! The loader is queried before the first thread is created, because at exit its lock may be held or the loader may be gone.
 
 use alloc::vec::Vec;
 use core::ffi::{c_int, c_void};
 use core::ops::Range;
+use relive_rt::state::level;
 use relive_sys::image::real_symbol::next_symbol;
 use relive_sys::sync::lock::Lock;
 
@@ -49,18 +50,21 @@ const EXECUTE: u32 = 1;
 
 type Visit = unsafe extern "C" fn(*const Image, usize, *mut c_void) -> c_int;
 
-/// Queries the loader. Called at start-up in the initial thread, whose thread pointer is `pointer`.
+/// Queries the loader. Called in the only thread, whose thread pointer is `pointer`.
 pub(super) fn look_up(pointer: u64) {
-    let iterate = next_symbol(c"dl_iterate_phdr", None);
+    /// The loader calls back with the program's thread pointer, with which the runtime must not allocate.
+    const IMAGES_MAX: usize = 4096;
+    let name = c"dl_iterate_phdr";
+    let iterate = if level::is_syscall_level() { crate::libc::address(name) as usize } else { next_symbol(name, None) };
     if iterate == 0 {
         return;
     }
-    let mut found: (u64, Vec<TlsOffset>) = (pointer, Vec::new());
+    let mut found: (u64, Vec<TlsOffset>) = (pointer, Vec::with_capacity(IMAGES_MAX));
     // SAFETY: this is the real `dl_iterate_phdr`, not its interceptor. Nothing is ordered yet and no other thread
     // exists.
     unsafe {
         let iterate: unsafe extern "C" fn(Visit, *mut c_void) -> c_int = core::mem::transmute(iterate);
-        iterate(visit, (&raw mut found).cast());
+        level::with_program_thread_pointer(|| iterate(visit, (&raw mut found).cast()));
     }
     *TLS_OFFSETS.lock() = found.1;
 }
@@ -80,7 +84,8 @@ unsafe extern "C" fn visit(image: *const Image, bytes: usize, found: *mut c_void
             let start = image.bias.wrapping_add(header.address);
             start..start.wrapping_add(header.in_memory)
         };
-        known.extend(below.into_iter().flat_map(|below| code.clone().map(move |header| (placed(header), below))));
+        let offsets = below.into_iter().flat_map(|below| code.clone().map(move |header| (placed(header), below)));
+        known.extend(offsets.take(known.capacity() - known.len()));
     }
     0
 }

@@ -18,5 +18,6 @@ pub mod record;
 pub mod replay;
 pub mod signals;
 pub mod steering;
+pub mod stream_memory;
 
 pub use event::event;

@@ -35,7 +35,7 @@ use crate::stream::writer;
 use crate::tools::dbi;
 use core::ffi::CStr;
 use core::sync::atomic::Ordering::Relaxed;
-use relive_dbi::{Context, Fault, Kernel, read_own_memory};
+use relive_dbi::{Context, Emulator, Fault, Kernel, read_own_memory};
 use relive_patch::handover::Handover;
 use relive_patch::nondet::NondetInsn;
 use relive_patch::syscalls::program_call;
@@ -52,6 +52,7 @@ const RDX: usize = 2;
 const RSP: usize = 4;
 const RSI: usize = 6;
 const RDI: usize = 7;
+const R8: usize = 8;
 const R11: usize = 11;
 
 /// A program as the starter has loaded it.
@@ -65,7 +66,8 @@ pub struct Image {
     pub first_instruction: usize,
 }
 
-/// Records or replays the program. `hide_runtime` takes this library out of the session's `LD_PRELOAD`.
+/// Records or replays the program. `hide_runtime` takes this library out of the session's `LD_PRELOAD`. `instrument` may
+/// create the translator with an observer's tool. It is told whether the process begins at a snapshot.
 ///
 /// # Safety
 /// Call it once, in the only thread of a process in which only the starter has run. The kernel must allow `wrfsbase`.
@@ -74,6 +76,7 @@ pub unsafe fn start(
     handover: &'static Handover,
     image: &Image,
     hide_runtime: impl FnOnce(),
+    instrument: impl FnOnce(bool) -> Option<&'static dyn Emulator>,
 ) -> ! {
     syscall::use_syscall_level_area();
     // Without it, no code could be translated.
@@ -106,9 +109,11 @@ pub unsafe fn start(
         if restored.is_none() && follows_kernel_rules() && !vdso::install(image) {
             fail("its vDSO cannot be mapped");
         }
+        dbi::set_kernel(&(&Emulation as &dyn Kernel));
+        let instrumented = dbi::is_analysed().then(|| instrument(restored.is_some())).flatten();
         functions::start(restored.is_some());
         program_call::route_through(real_calls::make);
-        if let Err(why) = dbi::create_emulator(&(&Emulation as &dyn Kernel)) {
+        if let Err(why) = dbi::create_emulator(instrumented) {
             fail(why);
         }
         task.thread.set(thread::current());

@@ -9,7 +9,7 @@
 /// The scheduler cannot control a thread that has left the translator.
 pub(crate) use crate::scheduler::leaving::leave_scheduler;
 
-/// The tools insert the hooks of the functions that the syscall level observes.
+/// The tools insert the hooks of the functions that the syscall level observes. A context switch may come inside one.
 pub(crate) use crate::syscall_level::functions;
 
 // Calls from `scheduler`.

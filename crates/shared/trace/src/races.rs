@@ -149,6 +149,19 @@ pub mod word {
     /// When a thread has raced on this line. The launcher passes these records on without reading them.
     pub const PERIODS: u64 = 25;
 
+    /// The process image whose index is the second word is not analysed. The third word is one of [`unseen`].
+    pub const UNSEEN: u64 = 26;
+
+    /// Why the synchronisation of a process at the syscall level is unknown.
+    pub mod unseen {
+        /// It is not linked dynamically against glibc.
+        pub const LIBC: u64 = 0;
+        /// It is a Go program.
+        pub const GO: u64 = 1;
+        /// It begins at a snapshot.
+        pub const SNAPSHOT: u64 = 2;
+    }
+
     /// Why something was not observed.
     pub mod not_translated {
         /// A range of code that can't be translated ran natively.

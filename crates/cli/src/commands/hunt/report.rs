@@ -131,7 +131,8 @@ fn show_failure(found: &Found, locks: Option<&Report>, options: &HuntArgs) -> Ru
     let (kind, what) = describe(found.failure, locks.filter(|_| !is_job(&found.trace)), options);
     let (run, seed, strategy) = (found.run, found.chaos.seed, &found.chaos.strategy);
     // Only relive's heap poisons, and no process at the syscall level has that.
-    let has_own_heap = || open(&found.trace).ok().is_none_or(|it| detector::has_analysable_process(it.recording()));
+    let has_heap = |trace: &Recording| trace.processes().any(|process| !trace.is_at_syscall_level(process.index));
+    let has_own_heap = || open(&found.trace).ok().is_none_or(|it| has_heap(it.recording()));
     let poisoned = if found.chaos.poisons && has_own_heap() { ", freed memory poisoned" } else { "" };
     let slowed = found.chaos.clock_divisor.map_or_default(|divisor| format!(", clocks {divisor} times slower"));
     message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy}{poisoned}{slowed})"));

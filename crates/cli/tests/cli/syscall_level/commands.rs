@@ -29,11 +29,11 @@ fn locks_and_gdb_name_the_holders_unless_the_program_is_stripped() {
 fn races_never_calls_such_a_process_clean() {
     let site = built("gcc -static", "serial/racy.c");
     replays(&site, "./p");
-    expect(&site, "relive races -q t", 125, &["p ran at the syscall level"]);
+    expect(&site, "relive races -q t", 125, &["the program p, which is not linked dynamically against glibc"]);
     replays(&site, "sh -c './p; true'");
     for format in ["text", "json"] {
         let command = format!("relive races -q --format {format} t 2> /dev/null");
-        expect(&site, &command, 125, &["the program p, which ran at the syscall level"]);
+        expect(&site, &command, 125, &["the program p, which is not linked dynamically against glibc"]);
     }
     expect(&site, "relive hunt --races ./p", 125, &["leave out --races"]);
 }

@@ -4,10 +4,14 @@
 
 use super::WatchedLines;
 use relive_race_reports::raw::{BrokenOff, RawReport, RawUnobserved};
+use relive_session::replay::Replayer;
+use relive_store::process_tree;
 use relive_trace::layout::stop;
 use relive_trace::manifest::Level;
 use relive_trace::manifest::State;
+use relive_trace::races::word::unseen;
 use relive_trace::recording::{End, Recording};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// `None` if the recording is complete, or if `--duration` or `--max-size` ended it.
 pub fn broken_off(recording: &Recording) -> Option<BrokenOff> {
@@ -54,6 +58,22 @@ pub(super) fn add_gaps(found: &mut RawReport, gaps: impl Iterator<Item = (String
             found.unobserved.push(RawUnobserved { what, count });
         }
     }
+}
+
+/// Names the programs of the process images that were not analysed, with the reasons.
+pub(super) fn unseen_programs(replayer: &Replayer, images: &BTreeMap<u64, u64>) -> Vec<RawUnobserved> {
+    let members =
+        if images.is_empty() { Vec::new() } else { process_tree::members(replayer.recording(), replayer.folder()) };
+    let describe = |member: &process_tree::Member| {
+        let why = match *images.get(&member.index.into())? {
+            unseen::GO => "is written in Go; use `go build -race`",
+            unseen::SNAPSHOT => "begins at a snapshot",
+            _ => "is not linked dynamically against glibc",
+        };
+        Some(format!("the program {}, which {why}", member.name().escape_debug()))
+    };
+    let gaps: BTreeSet<String> = members.iter().filter_map(describe).collect();
+    gaps.into_iter().map(|what| RawUnobserved { what, count: 1 }).collect()
 }
 
 /// At the sync level no pass compares locked instructions with plain loads. `--level auto` chooses that level only for

@@ -27,7 +27,8 @@ pub(super) struct DetectionResult {
     pub(super) lines: WatchedLines,
     /// What the pass could not observe.
     pub(super) missed: Vec<RawUnobserved>,
-    /// The segment statistics, if they were requested.
+    /// The process images that were not analysed, each with one of [`word::unseen`].
+    pub(super) unseen: BTreeMap<u64, u64>,
     /// How many processes ended without writing their final results.
     pub(super) unflushed: u64,
     /// The accesses of each process to process-shared memory.
@@ -191,7 +192,7 @@ impl Scratch {
     fn read_detection_result(&self) -> io::Result<DetectionResult> {
         let (mut lines, mut missed) = (WatchedLines::default(), BTreeMap::new());
         let (mut undecided, mut seen) = (BTreeSet::new(), SharedAccesses::default());
-        let (mut begun, mut ended) = (BTreeSet::new(), BTreeSet::new());
+        let (mut begun, mut ended, mut unseen) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
         for (process, words) in take_result_files(&self.0, FOUND)?.into_iter().enumerate() {
             for record in words.as_chunks::<{ word::COUNT }>().0 {
                 match *record {
@@ -209,6 +210,7 @@ impl Scratch {
                     [word::SHARED_READ, line, bytes] => seen.add(process, line, [bytes, 0]),
                     [word::SHARED_WRITTEN, line, bytes] => seen.add(process, line, [0, bytes]),
                     [word::BEGUN, process, _] => _ = begun.insert(process),
+                    [word::UNSEEN, process, why] => _ = unseen.insert(process, why),
                     [word::ENDED, process, _] => _ = ended.insert(process),
                     [what, which, count] => *missed.entry(describe_unobserved(what, which)).or_default() += count,
                 }
@@ -216,8 +218,8 @@ impl Scratch {
         }
         let missed = missed.into_iter().map(|(what, count)| RawUnobserved { what, count }).collect();
         // If there is no record at all, the detector did not run or could not write.
-        let unflushed = if begun.is_empty() { 1 } else { begun.difference(&ended).count() as u64 };
-        Ok(DetectionResult { lines, missed, unflushed, seen, undecided })
+        let unflushed = if begun.is_empty() && unseen.is_empty() { 1 } else { begun.difference(&ended).count() as u64 };
+        Ok(DetectionResult { lines, missed, unseen, unflushed, seen, undecided })
     }
 }
 

@@ -92,7 +92,10 @@ impl ThreadBlock {
     }
 
     /// Undoes [`Self::enter`] on the way to the program.
-    pub(crate) unsafe fn leave(&self) {
+    ///
+    /// # Safety
+    /// The host must not use its thread pointer until it has entered again.
+    pub unsafe fn leave(&self) {
         // SAFETY: no code of the host follows.
         unsafe { swap_fs(self.program_fs.get()) };
     }

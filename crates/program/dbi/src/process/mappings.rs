@@ -169,6 +169,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         let mut cache = self.cache.lock();
         for range in &call.changes {
             cache.flush(range);
+            self.host.remaps(range);
         }
         if call.maps() || call.changes.iter().any(|range| cache.layout.concerns(range)) {
             let before = cache.layout.mapped(arguments[0]);

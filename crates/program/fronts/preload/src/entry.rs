@@ -138,9 +138,8 @@ unsafe extern "C" fn start_without_libc(stack: *const usize, first_instruction: 
         crate::processes::remember(handover.session.as_ptr(), true);
         let session = parent_link::read(handover.session.as_ptr());
         exec::set_raw_exec_hook(crate::processes::raw_exec);
-        syscall_level::start(session, handover, &Image { stack, auxiliary, first_instruction }, || {
-            hide(strings, handover.session);
-        })
+        let (image, hide_runtime) = (Image { stack, auxiliary, first_instruction }, || hide(strings, handover.session));
+        syscall_level::start(session, handover, &image, hide_runtime, crate::observers::begin_emulated)
     }
 }
 

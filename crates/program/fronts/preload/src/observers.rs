@@ -6,6 +6,7 @@ use relive_rt::tools::dbi;
 use relive_rt_eventlog::EventLog;
 use relive_rt_mpi::Rank;
 use relive_rt_races::RaceDetector;
+pub(crate) use relive_rt_races::begin_emulated;
 
 #[unsafe(no_mangle)]
 static RELIVE_OBSERVERS: &dyn Observer = &(Rank, (RaceDetector, EventLog));

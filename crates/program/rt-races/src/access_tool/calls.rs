@@ -16,7 +16,8 @@ use core::ops::Range;
 use core::sync::atomic::{AtomicU64, Ordering};
 use relive_accesses::{Kind, TrackedCall, TrackedFunction};
 use relive_dbi::read_own_memory;
-use relive_sys::image::real_symbol::{glibc_minor, next_default_symbol, next_symbol};
+use relive_rt::state::level::is_syscall_level;
+use relive_sys::image::real_symbol::glibc_minor;
 use relive_sys::linux::constants::PAGE_U64;
 use relive_sys::linux::maps;
 use relive_sys::linux::signal::is_own_code;
@@ -49,13 +50,13 @@ pub(super) fn names() -> impl Iterator<Item = &'static CStr> {
 
 /// True if this glibc has the function. A failing `dlsym` would allocate from the replayed program's heap.
 fn exists(name: &CStr) -> bool {
-    table::added_in(name) <= glibc_minor()
+    is_syscall_level() || table::added_in(name) <= glibc_minor()
 }
 
-/// Looks the functions up, once, before anything is translated.
+/// Looks the functions up, once, before anything is instrumented.
 pub(super) fn look_up() {
     let mut known = KNOWN.lock();
-    let exit = next_symbol(c"exit", None);
+    let exit = crate::libc::address(c"exit") as usize;
     maps::each_file_of_code(|range, _, _| {
         if range.contains(&exit) {
             known.library = range.start as u64..range.end as u64;
@@ -67,7 +68,7 @@ pub(super) fn look_up() {
         unmodelled.clone().find(|&(known, _)| known == name).map(|(_, number)| (alias, number))
     });
     let named = rows.chain(unmodelled.clone()).chain(aliases).filter(|(name, _)| exists(name));
-    let found = named.map(|(name, number)| (next_default_symbol(name) as u64, number));
+    let found = crate::libc::addresses(named).into_iter();
     // A program may define its own version, which is instrumented like its other code.
     let mut found: Vec<_> = found.filter(|(address, _)| known.library.contains(address)).collect();
     found.sort_unstable();

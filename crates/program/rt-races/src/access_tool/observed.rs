@@ -14,8 +14,8 @@ use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
 use relive_patch::analysis::functions::{File, each_function};
 use relive_patch::nondet::jumps;
+use relive_rt::state::level::is_syscall_level;
 use relive_sys::image::address_map::STUB_AREA;
-use relive_sys::image::real_symbol::next_default_symbol;
 use relive_sys::linux::signal::is_own_code;
 use relive_sys::linux::{maps, syscall};
 use relive_sys::sync::lock::Lock;
@@ -140,14 +140,12 @@ const PAGE_BITS: u32 = relive_sys::linux::constants::PAGE.ilog2();
 static KNOWN: Lock<Known> =
     Lock::new(Known { files: Vec::new(), anonymous_pages: BTreeSet::new(), functions: Vec::new(), containers: None });
 
-/// Looks the functions up, once, before anything is translated.
+/// Looks the functions up, once, before anything is instrumented.
 pub(super) fn look_up() {
     let named = FUNCTIONS.iter().map(|&name| (name, Counted::All));
     let named = named.chain(STRING_COPY_FUNCTIONS.iter().map(|&name| (name, Counted::Writes)));
     let named = named.chain(calls::names().map(|name| (name, Counted::Nothing)));
-    let mut found: Vec<(u64, Counted)> =
-        named.map(|(name, counted)| (next_default_symbol(name) as u64, counted)).collect();
-    found.retain(|&(start, _)| start != 0);
+    let mut found = crate::libc::addresses(named);
     // If an address is listed twice, the first entry wins.
     found.sort_unstable();
     found.dedup_by_key(|function| function.0);
@@ -304,10 +302,22 @@ pub(crate) fn has_openmp() -> bool {
 
 /// The mapping that contains `ip`, if it is from a file other than libc, the loader and the C++ runtime.
 pub(crate) fn mapping_of_code(ip: u64) -> Option<Range<u64>> {
+    mapping(ip, false)
+}
+
+/// The mapping that contains `ip`, if its file may have hooked functions. At the syscall level libc's allocator has.
+pub(crate) fn mapping_to_search(ip: u64) -> Option<Range<u64>> {
+    mapping(ip, is_syscall_level())
+}
+
+fn mapping(ip: u64, may_be_runtime: bool) -> Option<Range<u64>> {
     let mut known = KNOWN.lock();
     // This reads the list of mappings again if `ip` is new.
     known.counts(ip);
-    let file = known.files.iter().find(|(range, owner)| range.contains(&ip) && *owner != CodeOwner::Runtime);
+    let file = known
+        .files
+        .iter()
+        .find(|(range, owner)| range.contains(&ip) && (may_be_runtime || *owner != CodeOwner::Runtime));
     file.map(|(range, _)| range.clone())
 }
 

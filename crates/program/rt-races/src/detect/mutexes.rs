@@ -29,7 +29,7 @@ fn with_mutex(cell: usize, direction: Direction, action: impl FnOnce(&Detector, 
     state.check_skipped_unlock(me, cell);
     state.synchronise_in_chunk(me, key, Some(direction), || action(state, me, cell, key));
     // A quiescent phase ends at an event, so its worker must not skip any.
-    if state.may_speculate() && !state.quiescence.is_worker(me) {
+    if state.may_speculate() && super::has_events() && !state.quiescence.is_worker(me) {
         redundant_unlocks::set_segment(state.clocks.with_current(me, Clock::epoch));
     }
 }

@@ -16,6 +16,7 @@ use relive_accesses::PREFETCHED_LINES;
 use relive_dbi::RemoteToolMemory;
 use relive_happens_before::{Clock, History, LINE_BYTES, Line, StickyRead, StickyThresholds, ThreadReads};
 use relive_order::{Family, Kind};
+use relive_rt::state::level;
 use relive_rt::state::{control, thread};
 use relive_sys::interpose::runtime_stack;
 use relive_sys::sync::lock::{BiasedGuard, BiasedLock};
@@ -85,7 +86,8 @@ fn nothing_read() -> ThreadReads {
 /// the heap), these lines hold other data. A lease there may cost another pass but hides no race.
 fn dead_frame_lines() -> Range<u64> {
     const LINES: u64 = 128;
-    let end = runtime_stack::program_stack_pointer().map_or(0, |pointer| pointer as u64 / LINE_BYTES);
+    let pointer = level::program_registers().map(|context| context.general[4] as usize);
+    let end = pointer.or_else(runtime_stack::program_stack_pointer).map_or(0, |pointer| pointer as u64 / LINE_BYTES);
     end.saturating_sub(LINES)..end
 }
 

@@ -13,7 +13,6 @@ use alloc::collections::BTreeMap;
 use core::ops::Range;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use relive_happens_before::{Epoch, LINE_BYTES, Line, bytes_of};
-use relive_rt::state::thread;
 
 /// The most lines of one loop that are remembered.
 const LINES_MAX: usize = 1 << 10;
@@ -139,7 +138,7 @@ impl Chunks {
     /// Takes accesses of the thread in `segment`, and calls `conflict` with each line and bytes on which chunks conflict.
     pub(crate) fn touch(&mut self, segment: Epoch, lines: &[Line], mut conflict: impl FnMut(u64, u64)) {
         let Some(frames) = self.frames.clone() else { return };
-        let handle = thread::current().handle.get() as u64;
+        let handle = relive_rt::state::level::program_thread_pointer();
         let storage = (handle - tls::static_bytes()) / LINE_BYTES..handle / LINE_BYTES;
         self.depends_on_thread = self.depends_on_thread || lines.iter().any(|line| storage.contains(&line.number));
         let (is_comparing, is_only_counted) = (self.is_comparing(), self.depends_on_thread);

@@ -47,7 +47,7 @@ impl Area {
 impl PrivateMemory {
     /// The memory of the calling thread, whose stack pointer is `pointer`.
     pub(super) fn new(pointer: u64) -> Self {
-        let handle = thread::current().handle.get() as u64;
+        let handle = relive_rt::state::level::program_thread_pointer();
         let mut stack = stack_of_caller(pointer);
         if thread::current().stack.get().is_none() && syscall::gettid() == syscall::getpid() {
             stack.start = stack.start.min(stack.end.saturating_sub(INITIAL_STACK_BYTES));

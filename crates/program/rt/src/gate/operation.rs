@@ -114,6 +114,8 @@ pub enum Action<'a> {
     CallsOnce,
     /// It is about to unlock the mutex at this address, which it does not hold.
     UnlocksForeignMutex(usize),
+    /// It is about to destroy the mutex at this address, which is locked.
+    DestroysLockedMutex(usize),
     /// It has locked the robust mutex with this clock.
     LocksRobustMutex(&'a ObjectClock),
     /// It has unlocked that.
@@ -170,7 +172,7 @@ pub enum Action<'a> {
     Finishes,
     /// It ends its process image. The replay's waits for the other threads follow.
     Exits,
-    /// It is about to call `execve`, after those waits.
+    /// It is about to call `execve`, after those waits. At the syscall level its process may also exit or die.
     LeavesImage,
     /// It has crashed with this signal.
     Crashes(u32, &'a Context),

@@ -263,12 +263,13 @@ pub(super) fn resume(thread: &Thread) -> Option<Wake> {
 /// Makes the switch that the thread's next entry describes.
 fn switch(thread: &Thread) -> Option<Wake> {
     advance(thread);
+    upcalls::functions::run_ends();
     Action::EndsRun.report();
     if thread.serial.replaying.next.get().is_none() {
         upcalls::last_run_ends();
     }
     end_run(thread);
-    resume(thread)
+    resume(thread).inspect(|_| upcalls::functions::run_begins())
 }
 
 /// Makes the switches that precede the operation's next event or system call record. `is_replaced` says that the

@@ -29,6 +29,18 @@ pub fn program_thread_pointer() -> u64 {
     thread_block().map_or(tls::thread_pointer() as u64, |block| block.program_fs.get())
 }
 
+/// Runs `call`, a function of the program's libc, with the thread pointer that it expects.
+pub fn with_program_thread_pointer<R>(call: impl FnOnce() -> R) -> R {
+    let block = thread_block();
+    // SAFETY: the block is the calling thread's, and the runtime gets its thread pointer back before it goes on.
+    unsafe {
+        block.inspect(|block| block.leave());
+        let result = call();
+        block.inspect(|block| _ = block.enter());
+        result
+    }
+}
+
 /// The registers of the caller of a function that is being observed. Only one thread runs at a time.
 static CALLER: Lock<Option<Context>> = Lock::new(None);
 
@@ -40,7 +52,7 @@ pub fn program_registers() -> Option<Context> {
 }
 
 /// Runs `report` while [`program_registers`] returns those of `caller`.
-pub(crate) fn with_program_registers(caller: Context, report: impl FnOnce()) {
+pub fn with_program_registers(caller: Context, report: impl FnOnce()) {
     *CALLER.lock() = Some(caller);
     report();
     *CALLER.lock() = None;

@@ -8,6 +8,7 @@ use super::{
 use crate::environment::dispatch;
 use crate::environment::ordering::io;
 use crate::gate::kernel_clock;
+use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::gate::replay::syscalls as replayed;
 use crate::scheduler::{self, direct};
 use crate::state::{control, log, shared_mappings, thread};
@@ -99,7 +100,12 @@ fn emulate(task: &Task, context: &mut Context, number: usize, arguments: &[usize
         _ if sharing::victim(number, arguments).is_some_and(|victim| core::ptr::eq(victim, task)) => {
             exiting::end_sharer(task, context, SIGKILL)
         }
-        (FUTEX, _) => futex::call(task, arguments),
+        (FUTEX, _) => {
+            if are_accesses_wanted() && functions::is_raw_call() {
+                Action::UsesFutex(first).report();
+            }
+            futex::call(task, arguments)
+        }
         _ if let Some(result) = crate::environment::seccomp::request(number, arguments) => Ok(result),
         (PRCTL, PR_GET_TID_ADDRESS) => store(second, &state.exit_word.get()),
         (GETTID, _) => Ok(tid),
@@ -162,7 +168,11 @@ pub(super) fn pass_on(task: &Task, number: usize, arguments: &[usize; 6]) -> isi
     } else {
         // The schedule orders the threads. The clocks keep a cut of the trace consistent between processes.
         kernel_clock::may_wake();
-        let result = call();
+        let result = if are_accesses_wanted() {
+            io::with_edges(number, arguments, functions::is_in_stream(), call)
+        } else {
+            call()
+        };
         kernel_clock::may_have_waited();
         result
     };

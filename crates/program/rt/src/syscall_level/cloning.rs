@@ -9,6 +9,7 @@ use super::task::{Start, Task};
 use super::{RSP, calls, follows_kernel_rules, functions, is_replay, recorded};
 use crate::environment::dispatch;
 use crate::environment::process::vfork;
+use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::lifecycle::{self, Child, Creation};
 use crate::scheduler::{self, direct, direct::Sharer};
 use crate::state::thread;
@@ -16,6 +17,7 @@ use crate::tools::dbi;
 use relive_dbi::Context;
 use relive_sys::linux::constants::neg_errno::{EAGAIN, EINVAL, ENOMEM, ENOSYS};
 use relive_sys::linux::constants::{CLONE_THREAD, CLONE_VFORK, SIGCHLD};
+use relive_sys::linux::maps;
 use relive_sys::linux::syscall::number::{CLONE, FORK, PIDFD_OPEN, VFORK};
 
 const VM: usize = 0x100;
@@ -35,6 +37,8 @@ pub(super) const REPLAYED_THREAD: usize = VM | SIGHAND | CLONE_THREAD | 0x600;
 pub(super) struct Request {
     flags: usize,
     stack: usize,
+    /// 0 if it is unknown.
+    stack_bytes: usize,
     pidfd: usize,
     parent_tid: usize,
     child_tid: usize,
@@ -46,7 +50,15 @@ impl Request {
         Ok(match number {
             FORK => Self { flags: SIGCHLD as usize, ..Self::default() },
             VFORK => Self { flags: VM | CLONE_VFORK | SIGCHLD as usize, ..Self::default() },
-            CLONE => Self { flags: flags as u32 as usize, stack, pidfd: parent_tid, parent_tid, child_tid, tls },
+            CLONE => Self {
+                flags: flags as u32 as usize,
+                stack,
+                stack_bytes: 0,
+                pidfd: parent_tid,
+                parent_tid,
+                child_tid,
+                tls,
+            },
             _ => Self::of_clone3(flags, stack)?,
         })
     }
@@ -70,7 +82,8 @@ impl Request {
                 -ENOSYS as u16,
             ));
         }
-        Ok(Self { flags: flags | signal, stack: stack.wrapping_add(stack_bytes), pidfd, parent_tid, child_tid, tls })
+        let stack = stack.wrapping_add(stack_bytes);
+        Ok(Self { flags: flags | signal, stack, stack_bytes, pidfd, parent_tid, child_tid, tls })
     }
 
     fn has(&self, flag: usize) -> bool {
@@ -85,6 +98,22 @@ impl Request {
             context.general[RSP] = self.stack as u64;
         }
         context
+    }
+
+    /// Tells the race detector that the new thread's stack, and the thread-local storage above it, hold new objects. libc may
+    /// have taken them from a thread that has ended.
+    fn report_stack(&self) {
+        /// More than a thread's static thread-local storage.
+        const STORAGE_BYTES_MAX: usize = 1 << 28;
+        if !are_accesses_wanted() || self.stack == 0 {
+            return;
+        }
+        let mut start = self.stack.wrapping_sub(self.stack_bytes);
+        if self.stack_bytes == 0 {
+            maps::each(|range| start = if range.contains(&(self.stack - 1)) { range.start } else { start });
+        }
+        let is_above = self.has(SETTLS) && self.tls.wrapping_sub(self.stack) < STORAGE_BYTES_MAX;
+        Action::ReusesMemory(start, if is_above { self.tls } else { self.stack }.wrapping_sub(start)).report();
     }
 
     /// Like the kernel, this ignores bad addresses.
@@ -152,6 +181,7 @@ fn create_thread(parent: &Task, context: &Context, request: &Request) -> isize {
     task.thread.set(state);
     task.thread().serial.key_rights.set(crate::state::protection_keys::rights());
     task.block.program_fs.set(parent.block.program_fs.get());
+    request.report_stack();
     lifecycle::about_to_clone();
     let flags = if is_replay() { REPLAYED_THREAD } else { request.flags & !(EMULATED | CLONE_VFORK) };
     let arguments = match task.sharer.get() {

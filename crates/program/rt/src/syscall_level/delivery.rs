@@ -46,8 +46,9 @@ fn as_recorded(signal: Fault, context: &mut Context) -> Fault {
             });
         }
     }
-    let is_same =
-        data.context.ip == context.ip && (is_fault(&data.signal.info) || data.context.general == context.general);
+    // The race detector's checks overwrite the registers that the program no longer needs.
+    let has_all_registers = !is_fault(&data.signal.info) && !crate::gate::operation::are_accesses_wanted();
+    let is_same = data.context.ip == context.ip && (!has_all_registers || data.context.general == context.general);
     if !is_same || !is_signal(data.signal.info.number) {
         replayed::diverge(DELIVERY.into());
     }
@@ -165,7 +166,7 @@ fn act(task: &Task, context: &mut Context, signal: &Fault) {
                 let is_alternate = context.general[RSP].wrapping_sub(stack.base) < stack.bytes;
                 crashes::handler_begins(task, context, if is_alternate { stack.base } else { 0 });
             }
-            super::functions::handler_starts(context);
+            super::functions::handler_starts(context, number, is_fault(&signal.info));
             let itself = if action.flags as u64 & SA_NODEFER == 0 { bit(number) } else { 0 };
             actions::set_mask(task, mask | action.mask | itself);
         }

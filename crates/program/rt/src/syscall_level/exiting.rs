@@ -8,6 +8,7 @@ use super::{
 };
 use crate::environment::dispatch;
 use crate::environment::signals::fatal;
+use crate::gate::operation::Action;
 use crate::lifecycle;
 use crate::scheduler::{self, direct};
 use crate::state::{control, log, thread, vfork_child};
@@ -34,6 +35,7 @@ pub(super) fn exit(task: &Task, context: &Context, number: usize) -> ! {
         crashes::image_ends(code != 0, false);
         leave_image();
         lifecycle::exiting(code, context.ip as usize);
+        Action::LeavesImage.report();
         lifecycle::ended();
         dbi::process_ends();
     }
@@ -165,6 +167,7 @@ pub(super) fn die(task: &Task, context: &mut Context, info: &Info) {
             &registers,
         );
         leave_image();
+        Action::LeavesImage.report();
         // To the scheduler this is an exit.
         direct::system_call(EXIT_GROUP, &[0; 6], |_| 0);
         if !is_replay() {

@@ -7,21 +7,26 @@
 //! A thread may be preempted anywhere inside a call. So a release is reported at the entry and an acquire at the return,
 //! which keeps the holders of a lock apart. Only one thread runs at a time.
 
+mod hand_overs;
 mod layout;
 mod mutexes;
 mod operations;
+mod streams;
 mod symbols;
 mod table;
 
 use super::task::Task;
-use super::{RAX, RCX, RDI, RDX, RSI, RSP};
-use crate::gate::operation::Action;
+use super::{R8, RAX, RCX, RDI, RDX, RSI, RSP};
+use crate::gate::operation::{Action, are_accesses_wanted, report_event};
+use crate::state::object_clock::clocks_of_signals;
 use crate::state::{control, level, thread, vfork_child};
 use crate::tools::dbi;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use hand_overs::HandOver;
+pub use hand_overs::environ_address;
 use mutexes::Mutexes;
 use relive_dbi::Context;
 use relive_order::Kind;
@@ -39,18 +44,21 @@ static STATE: Lock<State> = Lock::new(State {
     threads: BTreeMap::new(),
     handles: BTreeMap::new(),
     mutexes: Mutexes::NONE,
+    streams: BTreeSet::new(),
     is_restored: false,
 });
 
 struct State {
     symbols: Symbols,
-    /// The return addresses that are hooked.
+    /// The return addresses that are hooked, and the routines of `pthread_once`.
     returns: BTreeSet<u64>,
     /// By index.
     threads: BTreeMap<u32, Calls>,
     /// The index of the last thread that has had each thread pointer, which is its `pthread_t` in glibc and musl.
     handles: BTreeMap<u64, u32>,
     mutexes: Mutexes,
+    /// The `FILE`s that have been used and not closed.
+    streams: BTreeSet<u64>,
     /// The process begins at a snapshot, or descends from one that does.
     is_restored: bool,
 }
@@ -90,8 +98,8 @@ fn word_at(address: u64) -> u64 {
 }
 
 impl Call {
-    fn arguments(&self) -> [u64; 4] {
-        [RDI, RSI, RDX, RCX].map(|register| self.entry.general[register])
+    fn arguments(&self) -> [u64; 5] {
+        [RDI, RSI, RDX, RCX, R8].map(|register| self.entry.general[register])
     }
 
     /// Whether a thread with this stack pointer is still inside. `longjmp` or a cancellation may have left the call, and the
@@ -122,7 +130,7 @@ impl Open {
 /// Decides whether this process observes calls. It does if a log, a debugger or the race detector wants them.
 pub(super) fn start(is_restored: bool) {
     STATE.lock().is_restored = is_restored;
-    let is_wanted = control::event_log_path().is_some() || control::has_gdb_server();
+    let is_wanted = control::event_log_path().is_some() || control::has_gdb_server() || are_accesses_wanted();
     IS_ON.store(super::is_replay() && is_wanted, Relaxed);
 }
 
@@ -159,38 +167,81 @@ pub fn hook(context: &Context) {
     if vfork_child::is_child() {
         return;
     }
-    let (me, stack) = (thread::current().index.get(), context.general[RSP]);
+    let me = thread::current().index.get();
+    leave_calls(me, context, |_| true);
+    let Some(call) = STATE.lock().enter(me, context) else { return };
+    let routine = (call.function == Function::HandOver(HandOver::Once)).then_some(call.arguments()[1]);
+    for hooked in [call.returns_to].into_iter().chain(routine) {
+        let is_new = STATE.lock().returns.insert(hooked);
+        if is_new {
+            dbi::emulator().retranslate(hooked);
+        }
+    }
+    call.at_caller(|| operations::enter(&call));
+}
+
+/// Closes the innermost calls that thread `me` has left in `context`, as long as they are `wanted`.
+fn leave_calls(me: u32, context: &Context, wanted: impl Fn(&Open) -> bool) {
+    let stack = context.general[RSP];
     loop {
-        let left = STATE.lock().threads.entry(me).or_default().open.pop_if(|open| !open.encloses(stack));
+        let left =
+            STATE.lock().threads.entry(me).or_default().open.pop_if(|open| wanted(open) && !open.encloses(stack));
         match left {
             Some(Open::Call(call)) => {
                 let has_returned = context.ip == call.returns_to && stack == call.entry.general[RSP] + 8;
                 call.at_caller(|| operations::leave(&call, has_returned.then_some(context.general[RAX])));
             }
             Some(Open::Handler(_)) => {}
-            None => break,
+            None => return,
         }
     }
-    let Some((call, is_new_return)) = STATE.lock().enter(me, context) else { return };
-    if is_new_return {
-        dbi::emulator().retranslate(call.returns_to);
-    }
-    call.at_caller(|| operations::enter(&call));
 }
 
 impl State {
-    /// Opens the call that thread `me` begins in `context`, if it does. Also returns whether its return is newly hooked.
-    fn enter(&mut self, me: u32, context: &Context) -> Option<(Call, bool)> {
+    /// Whether libc itself has made the call that returns there. It calls the program's functions through a register, and
+    /// those may end with a jump into libc.
+    fn is_call_of_libc(&self, returns_to: u64) -> bool {
+        // SAFETY: these bytes are libc's code, which does not begin with a call.
+        let call = || unsafe { ((returns_to - 6) as *const [u8; 2]).read() };
+        self.symbols.is_in_libc(returns_to) && matches!(call(), [_, 0xE8] | [0xFF, 0x15])
+    }
+
+    /// The function that thread `me` enters in `context`, and the registers with its arguments.
+    fn entered(&self, me: u32, context: &Context) -> Option<(Function, Libc, Context)> {
+        let outer = if let Some(Open::Call(call)) = self.threads.get(&me)?.open.last() { Some(call) } else { None };
+        let outer_function = outer.map(|call| call.function);
+        if let Some(once) = outer.filter(|call| call.function == Function::HandOver(HandOver::Once))
+            && once.arguments()[1] == context.ip
+        {
+            let mut entry = *context;
+            entry.general[RDI] = once.entry.general[RDI];
+            return Some((Function::HandOver(HandOver::OnceRoutine), once.libc, entry));
+        }
         let (function, libc) = self.symbols.entry_at(context.ip)?;
+        let is_of_libc = || self.is_call_of_libc(word_at(context.general[RSP]));
+        let function = match (function, outer_function) {
+            (Function::HandOver(HandOver::Unwinds), _) => function,
+            (
+                Function::Acquire(kind @ Kind::Lock, _) | Function::Release(kind @ Kind::Unlock),
+                Some(Function::HandOver(HandOver::Loads)),
+            ) if is_of_libc() => Function::HandOver(HandOver::LoaderLock(kind)),
+            // What a function of pthreads or an allocator calls is a part of it.
+            (_, Some(outer)) if !matches!(outer, Function::HandOver(_)) => return None,
+            // The locks that libc takes for itself are not the program's.
+            _ if (function.synchronises() || function == Function::HandOver(HandOver::Once)) && is_of_libc() => {
+                return None;
+            }
+            _ => function,
+        };
+        Some((function, libc, *context))
+    }
+
+    /// Opens the call that thread `me` begins in `context`, if it does.
+    fn enter(&mut self, me: u32, context: &Context) -> Option<Call> {
+        let (function, libc, entry) = self.entered(me, context)?;
         let (calls, stack) = (self.threads.get_mut(&me)?, context.general[RSP]);
         calls.stack.start = calls.stack.start.min(stack);
         let returns_to = word_at(stack);
-        // What one observed function calls is a part of it. The locks that libc takes for itself are not the program's.
-        if matches!(calls.open.last(), Some(Open::Call(_)))
-            || function.synchronises() && self.symbols.is_in_libc(returns_to)
-        {
-            return None;
-        }
         let joined = self.handles.get(&context.general[RDI]).copied().filter(|_| matches!(function, Function::Join(_)));
         let may_wait_for_past = self.is_restored
             && match function {
@@ -199,9 +250,11 @@ impl State {
                 Function::BarrierWait | Function::Release(_) => true,
                 _ => false,
             };
-        let call = Call { function, libc, entry: *context, returns_to, joined, may_wait_for_past };
-        calls.open.push(Open::Call(call));
-        Some((call, self.returns.insert(returns_to)))
+        let call = Call { function, libc, entry, returns_to, joined, may_wait_for_past };
+        if !matches!(function, Function::HandOver(function) if !function.is_followed()) {
+            calls.open.push(Open::Call(call));
+        }
+        Some(call)
     }
 }
 
@@ -250,8 +303,60 @@ pub(super) fn forked(parent: u32) {
     }
 }
 
-/// Called when a signal handler is about to start in `context`.
-pub(super) fn handler_starts(context: &Context) {
+/// Calls `visit` with each stream that the calling thread is in the middle of using.
+fn each_open_stream(visit: impl Fn(streams::Stream)) {
+    let mut open = Vec::new();
+    with_calls(|calls| {
+        open.extend(calls.open.iter().filter_map(|open| match open {
+            Open::Call(call @ Call { function: Function::HandOver(function), .. }) => Some((*function, *call)),
+            _ => None,
+        }));
+    });
+    open.iter().filter_map(|(function, call)| function.stream(call)).for_each(visit);
+}
+
+/// Whether the calling thread is inside a function that flushes streams under their locks.
+pub(super) fn is_in_stream() -> bool {
+    let flushes = |open: &Open| {
+        matches!(open, Open::Call(Call { function: Function::HandOver(HandOver::Stream(..) | HandOver::Exits), .. }))
+    };
+    let mut is_inside = false;
+    with_calls(|calls| is_inside = calls.open.iter().any(flushes));
+    is_inside
+}
+
+/// Called when the calling thread's run ends. What it has left must be released before another thread can see that.
+pub(crate) fn run_ends() {
+    if let Some(context) = level::program_registers().filter(|_| are_accesses_wanted() && !vfork_child::is_child()) {
+        let is_hand_over = |open: &Open| matches!(open, Open::Call(Call { function: Function::HandOver(_), .. }));
+        leave_calls(thread::current().index.get(), &context, is_hand_over);
+        each_open_stream(streams::Stream::unlock);
+    }
+}
+
+/// Called when its next run begins.
+pub(crate) fn run_begins() {
+    if are_accesses_wanted() {
+        each_open_stream(streams::Stream::lock);
+    }
+}
+
+/// Whether the calling thread's system call is the program's own, and not one that libc makes for itself.
+pub(super) fn is_raw_call() -> bool {
+    level::program_registers().is_some_and(|context| STATE.lock().symbols.is_raw_call(context.ip))
+}
+
+/// The addresses of those functions of glibc that have these `names`. The dynamic loader must have relocated it.
+pub fn of_libc<'a>(names: &BTreeSet<&'a [u8]>) -> Vec<(&'a [u8], u64)> {
+    STATE.lock().symbols.of_libc(names)
+}
+
+/// Called when the handler of `signal` is about to start in `context`. Another thread may have sent it, unless it `is_fault`.
+pub(super) fn handler_starts(context: &Context, signal: u32, is_fault: bool) {
+    if !is_fault {
+        report_event(Kind::Deliver, &clocks_of_signals(), false);
+    }
+    Action::StartsHandler(signal).report();
     with_calls(|calls| calls.open.push(Open::Handler(context.general[RSP])));
 }
 

@@ -142,10 +142,14 @@ pub fn is_wanted(link: &SessionVariables) -> bool {
     if control::process_mode() == Mode::Off {
         return link.translate;
     }
+    control::has_flag(flag::TRANSLATED) && is_analysed() || control::is_debugged()
+}
+
+/// False if the launcher has left this process out of its analysis.
+pub(crate) fn is_analysed() -> bool {
     let process = control::process() as usize;
     let unanalysed = control::control_block().scheduler.unanalysed.get(process / 64);
-    let is_left_out = unanalysed.is_some_and(|bits| bits.load(Ordering::Relaxed) >> (process % 64) & 1 != 0);
-    control::has_flag(flag::TRANSLATED) && !is_left_out || control::is_debugged()
+    unanalysed.is_none_or(|bits| bits.load(Ordering::Relaxed) >> (process % 64) & 1 == 0)
 }
 
 /// Translates everything that the process runs after this call returns. If there is not enough memory, prints a message
@@ -201,10 +205,16 @@ unsafe fn begin_without_detector(dispatched: bool) -> Result<(), Error> {
     unsafe { engine.begin(dispatched) }
 }
 
-/// Creates the translator of a process at the syscall level.
-pub(crate) fn create_emulator(kernel: &'static &'static dyn Kernel) -> Result<(), Error> {
+/// Sets what stands in for the kernel at the syscall level. Must be called before a translator is created.
+pub(crate) fn set_kernel(kernel: &'static &'static dyn Kernel) {
     KERNEL.store(core::ptr::from_ref(kernel).cast_mut(), Ordering::Relaxed);
-    let emulator: &dyn Emulator = if control::has_gdb_server() {
+}
+
+/// Creates the translator of a process at the syscall level, unless an observer has made an `instrumented` one.
+pub(crate) fn create_emulator(instrumented: Option<&'static dyn Emulator>) -> Result<(), Error> {
+    let emulator: &dyn Emulator = if let Some(instrumented) = instrumented {
+        instrumented
+    } else if control::has_gdb_server() {
         let engine = engine(Process, WatchTool)?;
         WATCHING.store(core::ptr::from_ref(engine).cast_mut(), Ordering::Relaxed);
         engine

@@ -10,7 +10,7 @@ mod reachable;
 mod resync;
 mod symbols;
 
-pub use symbols::each_function;
+pub use symbols::{Symbol, each_function, each_symbol};
 
 use crate::analysis::decode::{Instruction, length};
 use crate::old_rules;

@@ -6,7 +6,6 @@
 use super::{formats, numbers};
 use core::ops::Range;
 use relive_accesses::{Kind, TrackedCall};
-use relive_sys::image::real_symbol::environ_address;
 
 /// Read access to the memory that holds a function's arguments.
 pub(super) trait Memory {
@@ -175,7 +174,7 @@ impl<M: Memory> ReturnedCall<'_, M> {
                 Some(())
             }
             Effect::ReadEnvironment => {
-                self.bytes(environ_address() as u64, 8, Kind::Read);
+                self.bytes(crate::libc::environ_address(), 8, Kind::Read);
                 Some(())
             }
             Effect::Strsep => self.separate(),

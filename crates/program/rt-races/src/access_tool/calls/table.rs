@@ -182,6 +182,11 @@ pub(super) const ROWS: &[Row] = &[
     row(&[c"vasprintf"], 3, &[AllocateString, Format(1, List(2))]).only_if(NotNegative),
     row(&[c"__vasprintf_chk"], 4, &[AllocateString, Format(2, List(3))]).only_if(NotNegative),
     // Formatted output to streams and descriptors.
+    row(&[c"printf"], 6, &[Format(0, Passed(1))]).only_if(NotNegative),
+    row(&[c"__printf_chk", c"fprintf", c"dprintf"], 6, &[Format(1, Passed(2))]).only_if(NotNegative),
+    row(&[c"__fprintf_chk", c"__dprintf_chk"], 6, &[Format(2, Passed(3))]).only_if(NotNegative),
+    row(&[c"scanf", c"__isoc99_scanf", c"__isoc23_scanf"], 6, &[Scan(0, Passed(1))]),
+    row(&[c"fscanf", c"__isoc99_fscanf", c"__isoc23_fscanf"], 6, &[Scan(1, Passed(2))]),
     row(&[c"vprintf"], 2, &[Format(0, List(1))]).only_if(NotNegative).by_interceptors(),
     row(&[c"__vprintf_chk"], 3, &[Format(1, List(2))]).only_if(NotNegative).by_interceptors(),
     row(&[c"vfprintf", c"vdprintf"], 3, &[Format(1, List(2))]).only_if(NotNegative).by_interceptors(),

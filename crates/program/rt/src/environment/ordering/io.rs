@@ -15,10 +15,10 @@
 use super::{futex, ordered_lock};
 use crate::environment::output::fd_table;
 use crate::gate::kernel_clock;
-use crate::gate::operation::{Action, are_accesses_wanted};
+use crate::gate::operation::{Action, are_accesses_wanted, report_event};
 use crate::scheduler::restoring;
 use crate::state::control::{self, Mode};
-use crate::state::object_clock::{IoTarget, SyncDirection, clock_of_files, clocks_of_signals};
+use crate::state::object_clock::{IoTarget, ObjectClock, SyncDirection, clock_of_files, clocks_of_signals};
 use crate::state::{shared_mappings, thread};
 use core::ops::Range;
 use core::sync::atomic::{AtomicUsize, Ordering};
@@ -240,33 +240,66 @@ pub fn acquire(pc: usize) {
 fn in_order(channel: Channel, direction: SyncDirection, pc: usize) {
     let is_traced = || thread::current_if_known().is_some_and(|thread| !thread.passthrough.get());
     if !matches!(channel, Channel::Nothing | Channel::Futex) && is_ordered() && is_traced() {
-        in_order_of(channel, direction, pc);
+        in_order_of(channel, direction, |kind, cells, direction| ordered_lock::event_of(kind, cells, direction, pc));
     }
 }
 
+/// Runs `call` in the replay of a trace that has no events for it, and gives the race detector those that it would have.
+/// A stream's lock protects the descriptor if the call `is_of_stream`.
+pub(crate) fn with_edges(
+    number: usize,
+    arguments: &[usize; 6],
+    is_of_stream: bool,
+    call: impl FnOnce() -> isize,
+) -> isize {
+    let report = |kind, cells: &[&ObjectClock], direction| {
+        thread::current().sync_direction.set(direction);
+        report_event(kind, cells, false);
+        thread::current().sync_direction.set(None);
+    };
+    let IoSync { releases, acquires, result_min, target } = IoSync::of(number, arguments);
+    let target = match target {
+        IoTarget::Descriptor(descriptor) if is_of_stream => IoTarget::Stream(descriptor),
+        other => other,
+    };
+    if releases != Channel::Nothing {
+        in_order_of(releases, SyncDirection::ReleaseTo(target), report);
+    }
+    let result = call();
+    if acquires != Channel::Nothing && result >= isize::from(result_min) {
+        in_order_of(acquires, SyncDirection::AcquireObserved, report);
+    }
+    result
+}
+
+/// Calls `take` with the kind, the objects and the direction of the event.
 #[inline(never)]
-fn in_order_of(channel: Channel, direction: SyncDirection, pc: usize) {
+fn in_order_of(
+    channel: Channel,
+    direction: SyncDirection,
+    take: impl Fn(Kind, &[&ObjectClock], Option<SyncDirection>),
+) {
     match (channel, direction) {
         (Channel::Signals, SyncDirection::ReleaseTo(_)) => {
-            ordered_lock::event_of(Kind::Kill, &clocks_of_signals(), None, pc);
+            take(Kind::Kill, &clocks_of_signals(), None);
         }
         (Channel::Signals, _) => {
-            ordered_lock::event_of(Kind::Deliver, &clocks_of_signals(), None, pc);
+            take(Kind::Deliver, &clocks_of_signals(), None);
         }
         // No thread of the program reads what is written to the session's standard output or error.
         (_, SyncDirection::ReleaseTo(IoTarget::Descriptor(descriptor) | IoTarget::Stream(descriptor)))
             if are_accesses_wanted() && fd_table::echo_target(descriptor as usize).is_some() =>
         {
-            ordered_lock::event(clock_of_files(), SyncDirection::Outward, pc);
+            take(Kind::LibcCall, &[clock_of_files()], Some(SyncDirection::Outward));
         }
         // Signals and process exits can also arrive through a descriptor (signalfd, pidfd).
         (_, SyncDirection::AcquireObserved) if channel == Channel::Exits || fd_table::may_carry_signals() => {
             // A child may have exited because of anything that was sent to it.
             let direction = if channel == Channel::Exits { SyncDirection::Acquire } else { direction };
             let [own, others] = clocks_of_signals();
-            ordered_lock::event_of(Kind::LibcCall, &[clock_of_files(), own, others], Some(direction), pc);
+            take(Kind::LibcCall, &[clock_of_files(), own, others], Some(direction));
         }
-        _ => ordered_lock::event(clock_of_files(), direction, pc),
+        _ => take(Kind::LibcCall, &[clock_of_files()], Some(direction)),
     }
 }
 

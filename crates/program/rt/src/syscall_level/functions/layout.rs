@@ -8,7 +8,7 @@ use relive_sys::linux::constants::PAGE_U64;
 const OWNER_BITS: u32 = 0x3FFF_FFFF;
 
 /// The word at `offset` in `object`. The program may pass any pointer, and then crashes in the function itself.
-fn field(object: u64, offset: u64, is_known: bool) -> u32 {
+pub(super) fn field(object: u64, offset: u64, is_known: bool) -> u32 {
     let address = object.wrapping_add(offset);
     if is_known && address >= PAGE_U64 {
         // SAFETY: the caller knows that the function has used the object.
@@ -25,6 +25,7 @@ pub(super) struct MutexType {
     /// It is recursive, or checks for errors.
     pub(super) is_reentrant: bool,
     pub(super) is_robust: bool,
+    pub(super) is_known: bool,
 }
 
 impl Libc {
@@ -32,7 +33,7 @@ impl Libc {
     pub(super) fn mutex_type(self, mutex: u64, is_known: bool) -> MutexType {
         let (offset, robust) = if self == Self::Glibc { (16, 16) } else { (0, 4) };
         let bits = field(mutex, offset, is_known);
-        MutexType { is_reentrant: matches!(bits & 3, 1 | 2), is_robust: bits & robust != 0 }
+        MutexType { is_reentrant: matches!(bits & 3, 1 | 2), is_robust: bits & robust != 0, is_known }
     }
 
     /// Whether an unlock by the thread `tid` fails, because the mutex checks its owner.
@@ -42,7 +43,14 @@ impl Libc {
             Self::Glibc => 8,
             Self::Musl => 4,
         };
-        (kind.is_reentrant || kind.is_robust) && field(mutex, owner, false) & OWNER_BITS != tid
+        (kind.is_reentrant || kind.is_robust) && field(mutex, owner, kind.is_known) & OWNER_BITS != tid
+    }
+
+    /// The thread that holds glibc's `mutex`. That of a robust or shared one may be dead, or in another process.
+    pub(super) fn holder(self, mutex: u64, is_known: bool) -> Option<u32> {
+        const ROBUST_OR_SHARED: u32 = 16 | 128;
+        let is_private = self == Self::Glibc && field(mutex, 16, is_known) & ROBUST_OR_SHARED == 0;
+        is_private.then(|| field(mutex, 8, is_known)).filter(|&holder| holder != 0)
     }
 
     /// The number of threads that a barrier waits for.

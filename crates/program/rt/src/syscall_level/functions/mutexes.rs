@@ -40,6 +40,11 @@ impl Mutexes {
         }
     }
 
+    /// Notes a lock of `mutex`, for an observer that does not ask whether it is the first one.
+    pub(super) fn note(&mut self, mutex: u64) {
+        self.0.entry(mutex).or_default();
+    }
+
     /// Notes a lock of `mutex`, and returns whether it is its first one.
     pub(super) fn lock(&mut self, mutex: u64, symbols: &Symbols) -> bool {
         let has_changed = |&(address, old): &(u64, u64)| {

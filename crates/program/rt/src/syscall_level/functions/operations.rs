@@ -1,13 +1,15 @@
 //! Describes the entry and the return of each observed call as the operations that an interceptor would report.
 
 use super::layout::MutexType;
+use super::streams::Stream;
 use super::table::{Function, Patience};
 use super::{Call, STATE, State};
 use crate::gate::observer::Interest;
-use crate::gate::operation::{Action, Details, Operation, Wait};
+use crate::gate::operation::{Action, Details, Operation, Wait, are_accesses_wanted, report_event, report_mutex};
 use crate::scheduler::locks;
+use crate::state::object_clock::{ObjectClock, clock_at, process_shared_clock};
 use crate::state::shared_identity::identity;
-use crate::state::shared_mappings;
+use crate::state::{shared_mappings, thread};
 use crate::syscall_level::task::Task;
 use relive_order::Kind;
 use relive_sys::linux::constants::errno::ETIMEDOUT;
@@ -16,17 +18,72 @@ const EOWNERDEAD: i32 = 130;
 /// What the functions of C11 return at a timeout.
 const THRD_TIMEDOUT: i32 = 4;
 
+fn shared_key(object: u64) -> Option<u64> {
+    shared_mappings::has_shared_memory().then(|| identity(object as usize)).flatten()
+}
+
+/// The clock by which the race detector knows the object at this address.
+fn clock(object: u64) -> &'static ObjectClock {
+    shared_key(object).map_or_else(|| clock_at(object as usize), process_shared_clock)
+}
+
+/// Gives the race detector the event that a trace of another level would have.
+pub(super) fn event(kind: Kind, object: u64) {
+    report_event(kind, &[clock(object)], false);
+}
+
 impl Call {
+    /// Gives the race detector the events and actions of an operation on `mutex`, and on the condition variable `with`.
+    fn mutex_event(&self, kind: Kind, mutex: u64, with: Option<u64>) {
+        if !are_accesses_wanted() {
+            return;
+        }
+        let (cell, mutex_type) = (clock(mutex), self.mutex_type(mutex));
+        let locks = matches!(kind, Kind::Lock | Kind::Wake);
+        if locks {
+            STATE.lock().mutexes.note(mutex);
+        } else if self.libc.holder(mutex, mutex_type.is_known).is_some_and(|tid| tid != Task::current().state.tid.get())
+        {
+            Action::UnlocksForeignMutex(mutex as usize).report();
+        }
+        match with {
+            Some(condition) => report_event(kind, &[cell, clock(condition)], false),
+            None if mutex_type.is_robust || shared_key(mutex).is_some() => report_event(kind, &[cell], false),
+            None => report_mutex(kind, cell),
+        }
+        if mutex_type.is_robust {
+            if locks { Action::LocksRobustMutex(cell) } else { Action::UnlocksRobustMutex(cell) }.report();
+        }
+    }
+
+    /// Completes an operation that is one event.
+    fn take(&self, kind: Kind, object: u64, wait: Wait) {
+        self.complete(kind, object, wait);
+        match kind {
+            _ if !are_accesses_wanted() => {}
+            Kind::Lock | Kind::Unlock => self.mutex_event(kind, object, None),
+            Kind::Join => {
+                Action::Joined(object as u32).report();
+                report_event(kind, &[], false);
+            }
+            _ => {
+                if kind == Kind::Arrive {
+                    thread::current().parties.set(self.libc.parties(object));
+                }
+                event(kind, object);
+            }
+        }
+    }
+
     fn mutex_type(&self, mutex: u64) -> MutexType {
         self.libc.mutex_type(mutex, STATE.lock().mutexes.is_known(mutex))
     }
 
     fn details(&self, kind: Kind, object: u64, wait: Wait) -> Details {
-        let shared_key = shared_mappings::has_shared_memory().then(|| identity(object as usize)).flatten();
-        let plain = Details { shared_key, wait, ..Details::default() };
+        let plain = Details { shared_key: shared_key(object), wait, ..Details::default() };
         match kind {
             Kind::Lock => {
-                let MutexType { is_reentrant, is_robust } = self.mutex_type(object);
+                let MutexType { is_reentrant, is_robust, .. } = self.mutex_type(object);
                 Details { is_reentrant, is_robust, ..plain }
             }
             Kind::StreamLock => Details { is_reentrant: true, ..plain },
@@ -78,25 +135,49 @@ fn is_first_lock(mutex: u64) -> bool {
 /// Reports what `call` releases, and what it is about to wait for.
 pub(super) fn enter(call: &Call) {
     let [object, second, ..] = call.arguments();
+    let is_of_stream =
+        matches!(call.function, Function::Acquire(Kind::StreamLock, _) | Function::Release(Kind::StreamUnlock));
+    if call.function.synchronises() && !matches!(call.function, Function::Join(_)) && !is_of_stream {
+        Action::UsesObject(object as usize).report();
+    }
     match call.function {
+        Function::HandOver(function) => function.enter(call),
         Function::Acquire(_, Patience::None) | Function::Join(Patience::None) | Function::Allocator(_) => {}
         Function::Acquire(..) | Function::BarrierWait if call.may_wait_for_past => {}
         Function::Acquire(kind, patience) => call.request(kind, object, patience),
         Function::Release(Kind::Unlock) if call.may_not_unlock(object) => {}
-        Function::Release(kind) => call.complete(kind, object, Wait::Forever),
+        Function::Release(kind) => {
+            if kind == Kind::StreamUnlock && are_accesses_wanted() {
+                Stream::at(object).inspect(|stream| _ = stream.leave_buffer());
+            }
+            call.take(kind, object, Wait::Forever);
+            // A waiter may wake spuriously and free the condition variable, so the call's own edge does not protect that.
+            if matches!(kind, Kind::Signal | Kind::Broadcast) {
+                Action::UsesObject(object as usize).report();
+            }
+        }
         Function::ConditionWait(_) if call.may_not_unlock(second) => {}
         Function::ConditionWait(patience) => {
             call.complete(Kind::Unlock, second, Wait::Forever);
+            call.mutex_event(Kind::WaitRelease, second, None);
             call.request(Kind::Wake, object, patience);
         }
         Function::BarrierWait => {
-            call.complete(Kind::Arrive, object, Wait::Forever);
+            call.take(Kind::Arrive, object, Wait::Forever);
             call.request(Kind::Depart, object, Patience::Forever);
         }
         Function::Join(patience) => {
             call.joined.into_iter().for_each(|it| call.request(Kind::Join, it.into(), patience))
         }
-        Function::ResetMutex => STATE.lock().mutexes.forget(&(object..object.saturating_add(1))),
+        Function::InitialiseMutex | Function::DestroyMutex => {
+            if call.function == Function::DestroyMutex
+                && are_accesses_wanted()
+                && call.libc.holder(object, false).is_some()
+            {
+                Action::DestroysLockedMutex(object as usize).report();
+            }
+            STATE.lock().mutexes.forget(&(object..object.saturating_add(1)));
+        }
     }
 }
 
@@ -106,15 +187,16 @@ pub(super) fn leave(call: &Call, result: Option<u64>) {
     let status = result.map(|result| result as i32);
     let wait = |patience| if patience == Patience::Forever { Wait::Forever } else { Wait::MayFail };
     match call.function {
+        Function::HandOver(function) => function.leave(call, result),
         // `flockfile` returns nothing.
         Function::Acquire(kind, patience)
             if matches!(status, Some(0 | EOWNERDEAD))
                 || status.is_some() && (kind, patience) == (Kind::StreamLock, Patience::Forever) =>
         {
-            call.complete(kind, object, wait(patience));
+            call.take(kind, object, wait(patience));
         }
         Function::Join(patience) if let (Some(0), Some(joined)) = (status, call.joined) => {
-            call.complete(Kind::Join, joined.into(), wait(patience));
+            call.take(Kind::Join, joined.into(), wait(patience));
         }
         Function::Acquire(..) | Function::BarrierWait if call.may_wait_for_past => {}
         Function::Acquire(_, patience) | Function::Join(patience) if patience != Patience::None => {
@@ -131,8 +213,9 @@ pub(super) fn leave(call: &Call, result: Option<u64>) {
             };
             call.complete(Kind::Wake, object, wait);
             call.complete(Kind::Lock, second, Wait::Forever);
+            call.mutex_event(Kind::Wake, second, Some(object));
         }
-        Function::BarrierWait => call.complete(Kind::Depart, object, Wait::Forever),
+        Function::BarrierWait => call.take(Kind::Depart, object, Wait::Forever),
         Function::Allocator(function) if Interest::Operations.is_declared() && function.is_allocation() => {
             let block = result.and_then(|result| function.block(&call.arguments(), result));
             block.inspect(|block| STATE.lock().mutexes.forget(block));

@@ -1,12 +1,15 @@
 //! Finds the observed functions in the dynamic symbols and the symbol tables of the mapped files.
 
+use super::hand_overs::HandOver;
 use super::table::{self, Function};
 use crate::gate::allocators;
 use crate::gate::observer::Interest;
-use alloc::collections::BTreeMap;
+use crate::gate::operation::are_accesses_wanted;
+use crate::state::level;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Range;
-use relive_patch::analysis::functions::{File, each_function};
+use relive_patch::analysis::functions::{File, Symbol, each_symbol};
 use relive_sys::linux::signal::is_own_code;
 use relive_sys::linux::{maps, syscall};
 
@@ -22,6 +25,17 @@ pub(super) enum Libc {
     Musl,
 }
 
+/// A variable of glibc.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Variable {
+    Input,
+    Output,
+    Error,
+    Environment,
+}
+
+const VARIABLES: [&[u8]; 4] = [b"_IO_2_1_stdin_", b"_IO_2_1_stdout_", b"_IO_2_1_stderr_", b"__environ"];
+
 /// A mapping of code from a file.
 #[derive(Clone)]
 struct Mapping {
@@ -33,6 +47,12 @@ pub(super) struct Symbols {
     /// The mappings that have been searched.
     mappings: Vec<Mapping>,
     entries: BTreeMap<u64, (Function, Libc)>,
+    /// The addresses of the [`VARIABLES`].
+    variables: [u64; VARIABLES.len()],
+    /// The code of libc's function `syscall`.
+    raw_call: Range<u64>,
+    /// The path of libc, and what the dynamic loader has added to its addresses.
+    libc: (Vec<u8>, u64),
     /// A file may have been mapped since the last search.
     is_stale: bool,
 }
@@ -41,8 +61,24 @@ fn overlaps(one: &Range<u64>, other: &Range<u64>) -> bool {
     one.start < other.end && other.start < one.end
 }
 
+fn each_symbol_in(path: &[u8], prefixes: &[&[u8]], mut visit: impl FnMut(Symbol<'_>)) {
+    if path.is_empty() {
+        return;
+    }
+    let Ok(descriptor) = u32::try_from(syscall::open(path, syscall::O_RDONLY)) else { return };
+    each_symbol(File::open(descriptor).bytes(), prefixes, &mut visit);
+    syscall::close(descriptor);
+}
+
 impl Symbols {
-    pub(super) const NONE: Self = Self { mappings: Vec::new(), entries: BTreeMap::new(), is_stale: true };
+    pub(super) const NONE: Self = Self {
+        mappings: Vec::new(),
+        entries: BTreeMap::new(),
+        variables: [0; _],
+        raw_call: 0..0,
+        libc: (Vec::new(), 0),
+        is_stale: true,
+    };
 
     pub(super) fn expect_new_file(&mut self) {
         self.is_stale = true;
@@ -77,31 +113,75 @@ impl Symbols {
     fn search(&mut self, &Mapping { ref range, is_libc }: &Mapping, offset: usize, path: &[u8]) {
         // The first file of libc is the dynamic loader, which is there from the start.
         let is_static = !self.mappings.iter().any(|mapping| mapping.is_libc);
-        let Ok(descriptor) = u32::try_from(syscall::open(path, syscall::O_RDONLY)) else { return };
         // Only the event log needs to know when a mutex's memory is used anew.
         let of_allocators = if Interest::Operations.is_declared() { allocators::PREFIXES } else { &[] };
+        let of_races: &[&[u8]] = match (are_accesses_wanted(), is_libc) {
+            (false, _) => &[],
+            (true, false) => &[b"_Unwind_ForcedUnwind"],
+            (true, true) => &[b""],
+        };
         let (mut found, mut libc, mut has_pthread, mut has_allocator) = (Vec::new(), Libc::Musl, false, false);
-        let prefixes = [table::PREFIXES, OF_GLIBC, of_allocators, allocators::MARKERS].concat();
-        each_function(File::open(descriptor).bytes(), &prefixes, |name, code| {
+        let (mut variables, mut bias) = (Vec::new(), 0);
+        let prefixes = [table::PREFIXES, OF_GLIBC, of_allocators, allocators::MARKERS, of_races].concat();
+        each_symbol_in(path, &prefixes, |symbol| {
+            let Symbol { name, kind, .. } = symbol;
+            variables.extend(VARIABLES.iter().position(|known| *known == name).zip(Some(symbol.address as u64)));
+            let address = range.start.wrapping_add(symbol.offsets.start.wrapping_sub(offset) as u64);
+            if kind != Symbol::FUNCTION || !range.contains(&address) {
+                return;
+            }
+            bias = address.wrapping_sub(symbol.address as u64);
             if OF_GLIBC.contains(&name) {
                 libc = Libc::Glibc;
+            } else if name == b"syscall" {
+                self.raw_call = address..address + symbol.offsets.len() as u64;
             }
             has_pthread |= matches!(name, b"pthread_create" | b"pthread_mutex_lock");
             has_allocator |= name == b"malloc" || allocators::MARKERS.contains(&name);
             let name = str::from_utf8(name).unwrap_or_default();
-            let allocator = || allocators::Function::named(name).filter(|_| !of_allocators.is_empty());
-            let address = range.start.wrapping_add(code.start.wrapping_sub(offset) as u64);
-            found
-                .extend(Function::named(name).or_else(|| allocator().map(Function::Allocator)).map(|it| (address, it)));
+            let allocator = allocators::Function::named(name).filter(|_| !of_allocators.is_empty());
+            let hand_over = HandOver::named(name).filter(|_| are_accesses_wanted());
+            let function = hand_over.map(Function::HandOver).or(Function::named(name));
+            found.extend(function.or(allocator.map(Function::Allocator)).map(|it| (address, it)));
         });
-        syscall::close(descriptor);
+        if !variables.is_empty() {
+            self.libc = (path.to_vec(), bias);
+        }
+        variables.into_iter().for_each(|(index, address)| self.variables[index] = bias.wrapping_add(address));
         // Any program may have a function `sem_post` or `mi_free` of its own. A sanitizer's wrappers end in libc's.
         let is_meant = |function| match function {
             Function::Allocator(_) => has_allocator,
+            Function::HandOver(function) => is_libc || function == HandOver::Unwinds,
             _ => has_pthread && (is_libc || is_static),
         };
-        found.retain(|&(address, function)| range.contains(&address) && is_meant(function));
+        found.retain(|&(_, function)| is_meant(function));
         self.entries.extend(found.into_iter().map(|(address, function)| (address, (function, libc))));
+    }
+
+    pub(super) fn variable(&self, variable: Variable) -> u64 {
+        self.variables[variable as usize]
+    }
+
+    /// Whether the system call at `ip` is the program's own, and not one that libc makes for itself.
+    pub(super) fn is_raw_call(&self, ip: u64) -> bool {
+        !self.is_in_libc(ip) || self.raw_call.contains(&ip)
+    }
+
+    /// The addresses of those functions of glibc that have these `names`. The dynamic loader must have relocated it.
+    pub(super) fn of_libc<'a>(&mut self, names: &BTreeSet<&'a [u8]>) -> Vec<(&'a [u8], u64)> {
+        self.update();
+        let (mut found, (path, bias)) = (Vec::new(), &self.libc);
+        each_symbol_in(path, &[b""], |Symbol { name, kind, address, .. }| {
+            let address = bias.wrapping_add(address as u64);
+            // SAFETY: a resolver has no arguments, and only reads what the dynamic loader knows of the processor.
+            let resolve = || unsafe { core::mem::transmute::<u64, extern "C" fn() -> u64>(address)() };
+            match (names.get(name), kind) {
+                (Some(&name), Symbol::FUNCTION) => found.push((name, address)),
+                (Some(&name), Symbol::RESOLVER) => found.push((name, level::with_program_thread_pointer(resolve))),
+                _ => {}
+            }
+        });
+        found
     }
 
     pub(super) fn has_entry_in(&mut self, block: &Range<u64>) -> bool {

@@ -1,5 +1,6 @@
 //! The functions that are observed, by name.
 
+use super::hand_overs::HandOver;
 use crate::gate::allocators;
 use relive_order::Kind;
 
@@ -28,8 +29,9 @@ pub(super) enum Function {
     ConditionWait(Patience),
     BarrierWait,
     Join(Patience),
-    /// Initialises or destroys the mutex.
-    ResetMutex,
+    InitialiseMutex,
+    DestroyMutex,
+    HandOver(HandOver),
     Allocator(allocators::Function),
 }
 
@@ -43,7 +45,8 @@ impl Function {
         Some(match (family, verb, patience) {
             ("mutex" | "mtx", "lock", _) => Self::Acquire(Kind::Lock, patience),
             ("mutex" | "mtx", "unlock", _) => Self::Release(Kind::Unlock),
-            ("mutex" | "mtx", "init" | "destroy", _) => Self::ResetMutex,
+            ("mutex" | "mtx", "init", _) => Self::InitialiseMutex,
+            ("mutex" | "mtx", "destroy", _) => Self::DestroyMutex,
             ("rwlock", "rdlock", _) => Self::Acquire(Kind::ReadLock, patience),
             ("rwlock", "wrlock", _) => Self::Acquire(Kind::WriteLock, patience),
             ("rwlock", "unlock", _) => Self::Release(Kind::RwUnlock),
@@ -68,7 +71,7 @@ impl Function {
     }
 
     pub(super) fn synchronises(self) -> bool {
-        !matches!(self, Self::ResetMutex | Self::Allocator(_))
+        !matches!(self, Self::InitialiseMutex | Self::DestroyMutex | Self::Allocator(_) | Self::HandOver(_))
     }
 }
 

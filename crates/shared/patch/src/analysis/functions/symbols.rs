@@ -78,28 +78,59 @@ pub(super) fn around(file: &[u8], address: usize) -> (Option<Range<usize>>, usiz
 /// Calls `visit` with the name and file offsets of each function whose name starts with one of `prefixes`. A function
 /// that is in both symbol tables is visited twice.
 pub fn each_function(file: &[u8], prefixes: &[&[u8]], mut visit: impl FnMut(&[u8], Range<usize>)) {
+    each_symbol(file, prefixes, |symbol| {
+        if symbol.kind == Symbol::FUNCTION {
+            visit(symbol.name, symbol.offsets);
+        }
+    });
+}
+
+/// A symbol that a file defines.
+#[derive(Clone, Debug)]
+pub struct Symbol<'a> {
+    /// Its name, without a version.
+    pub name: &'a [u8],
+    /// Its type, such as [`Self::FUNCTION`].
+    pub kind: u8,
+    /// Its virtual address.
+    pub address: usize,
+    /// Its bytes in the file, unless its section has none there.
+    pub offsets: Range<usize>,
+}
+
+impl Symbol<'_> {
+    /// `STT_OBJECT`
+    pub const VARIABLE: u8 = 1;
+    /// `STT_FUNC`
+    pub const FUNCTION: u8 = FUNCTION;
+    /// `STT_GNU_IFUNC`: the function returns the address of the real one.
+    pub const RESOLVER: u8 = 10;
+}
+
+/// Like [`each_function`], for symbols of any type.
+pub fn each_symbol<'a>(file: &'a [u8], prefixes: &[&[u8]], mut visit: impl FnMut(Symbol<'a>)) {
     let section = |index: usize| sections(file).nth(index);
     let content = |section: usize| extent(file, section).and_then(|[at, length]| file.get(at..at.checked_add(length)?));
     let is_table = |section: &usize| number(file, section + 4, 4).is_some_and(|kind| TABLES.contains(&kind));
     for table in sections(file).filter(is_table) {
         let names = number(file, table + 40, 4).and_then(section).and_then(content).unwrap_or_default();
-        let function = |symbol: &[u8; SYMBOL_BYTES]| {
+        let read = |symbol: &[u8; SYMBOL_BYTES]| {
             let name = names.get(number(symbol, 0, 4)?..)?;
             prefixes.iter().find(|prefix| name.starts_with(prefix))?;
             // Section 0 stands for an undefined symbol.
             let code = number(symbol, 6, 2).filter(|&index| index != 0).and_then(section)?;
-            let within = number(symbol, 8, 8)?.checked_sub(number(file, code + 16, 8)?)?;
-            let start = extent(file, code)?[0].checked_add(within)?;
+            let address = number(symbol, 8, 8)?;
+            let start = extent(file, code)?[0].checked_add(address.checked_sub(number(file, code + 16, 8)?)?)?;
             // A linker may append the version to the name.
-            Some((
-                name.split(|&byte| byte == 0 || byte == b'@').next()?,
-                start..start.checked_add(number(symbol, 16, 8)?)?,
-            ))
+            let name = name.split(|&byte| byte == 0 || byte == b'@').next()?;
+            Some(Symbol {
+                name,
+                kind: symbol[4] & 15,
+                address,
+                offsets: start..start.checked_add(number(symbol, 16, 8)?)?,
+            })
         };
-        let symbols = content(table).unwrap_or_default().as_chunks::<SYMBOL_BYTES>().0.iter();
-        for (name, offsets) in symbols.filter(|symbol| symbol[4] & 15 == FUNCTION).filter_map(function) {
-            visit(name, offsets);
-        }
+        content(table).unwrap_or_default().as_chunks::<SYMBOL_BYTES>().0.iter().filter_map(read).for_each(&mut visit);
     }
 }
 

@@ -1,0 +1,40 @@
+//! Decides whether the synchronisation of a process at the syscall level can be seen, and tells the launcher if not.
+
+use crate::Pass;
+use crate::result_file::ResultFile;
+use relive_rt::state::control;
+use relive_sys::image::elf::is_go;
+use relive_sys::linux::constants::PAGE;
+use relive_sys::linux::signal::is_own_code;
+use relive_sys::linux::{maps, syscall};
+use relive_trace::races::FOUND;
+use relive_trace::races::word::{self, unseen};
+
+fn is_go_program(path: &[u8]) -> bool {
+    let Ok(descriptor) = u32::try_from(syscall::open(path, syscall::O_RDONLY)) else { return false };
+    let read = |into: &mut [u8], at: usize| usize::try_from(syscall::read_at(descriptor, into, at as u64)).unwrap_or(0);
+    let mut head = [0; PAGE];
+    let length = read(&mut head, 0);
+    let found = is_go(&head[..length], read);
+    syscall::close(descriptor);
+    found
+}
+
+/// One of [`unseen`], if it applies. Only the program and its dynamic loader must have been mapped.
+pub(crate) fn obstacle(is_restored: bool) -> Option<u64> {
+    let (mut has_glibc, mut has_go) = (false, false);
+    maps::each_file_of_code(|range, _, path| {
+        let name = path.rsplit(|&byte| byte == b'/').next().unwrap_or(path);
+        has_glibc |= name.starts_with(b"ld-linux") || name.starts_with(b"ld-2.");
+        has_go |= !is_own_code(range.start) && is_go_program(path);
+    });
+    let reasons = [(has_go, unseen::GO), (!has_glibc, unseen::LIBC), (is_restored, unseen::SNAPSHOT)];
+    reasons.into_iter().find_map(|(applies, why)| applies.then_some(why))
+}
+
+/// Tells the launcher why this process is not analysed.
+pub(crate) fn report(pass: Pass, why: u64) {
+    if pass == Pass::Detect {
+        ResultFile::new(FOUND).append(&[word::UNSEEN, control::process().into(), why]);
+    }
+}
