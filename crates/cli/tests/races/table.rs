@@ -28,6 +28,7 @@ pub(crate) struct Table {
 /// A program, with argument lines that all have the same races.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[expect(clippy::struct_excessive_bools, reason = "they are the keys of the table")]
 pub(crate) struct Case {
     /// The source file, relative to `guests/races`.
     pub(crate) guest: String,

@@ -104,8 +104,11 @@ impl Survey {
         let sources = Sources::of(&observed.log, records, &files, manifest)?;
         let (snapshots, later_snapshots): (Vec<_>, _) =
             snapshots::of(&recording, &files)?.into_iter().partition(|it| it.is_first);
-        [&manifest.folder, &manifest.program.path].iter().for_each(|path| items.add_public(path.as_path()));
-        saved_files::binaries(folder, &recording).iter().for_each(|(path, _)| items.add_public(path));
+        items.add_public(manifest.folder.as_path());
+        items.add_public(manifest.program.path.as_path());
+        for (path, _) in saved_files::binaries(folder, &recording) {
+            items.add_public(&path);
+        }
         survey::of_manifest(items, manifest);
         survey::of_programs(items, &observed.log);
         snapshots.iter().try_for_each(|snapshot| survey::of_snapshot(items, &files, snapshot))?;

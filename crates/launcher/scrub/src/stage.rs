@@ -223,8 +223,12 @@ impl<'a> Stage<'a> {
             *text = OsString::from_vec(of_manifest[skipped..][..length].to_vec()).into();
             of_manifest = &of_manifest[skipped + length + 1..];
         };
-        command.iter_mut().for_each(|word| take(0, word));
-        environment.iter_mut().for_each(|(name, value)| take(name.0.len() + 1, value));
+        for word in command {
+            take(0, word);
+        }
+        for (name, value) in environment {
+            take(name.0.len() + 1, value);
+        }
         let data = files.iter_mut().map(|entry| (data_name(entry.process), entry));
         for (name, entry) in data.chain(inputs.iter_mut().map(|entry| (inputs_name(entry.process), entry))) {
             if names.contains(name.as_str()) {

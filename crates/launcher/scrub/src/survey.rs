@@ -45,7 +45,9 @@ pub(crate) fn of_programs(items: &mut Items, log: &Log) {
             _ => {}
         }
     }
-    arguments.values().for_each(|words| items.add_arguments(words));
+    for words in arguments.values() {
+        items.add_arguments(words);
+    }
 }
 
 /// Adds the same for a process that begins at a snapshot, and the tokens in its memory.

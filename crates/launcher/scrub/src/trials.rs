@@ -163,7 +163,9 @@ impl<'a> Trials<'a> {
                 }
                 excused.insert(*position);
             }
-            differences(recorded, replayed).into_iter().for_each(|range| add_written(&mut patterns, recorded, range));
+            for range in differences(recorded, replayed) {
+                add_written(&mut patterns, recorded, range);
+            }
         }
         Some(patterns)
     }

@@ -135,6 +135,9 @@ pub fn pack(folder: &Path, to: &Path, progress: &mut dyn FnMut(u64, u64)) -> Res
 ///
 /// # Errors
 /// As [`pack`]. The caller removes what has been written.
+///
+/// # Panics
+/// If the thread that unpacks does.
 pub fn lay_out(folder: &Path, to: &Path) -> Result<(), PackError> {
     let Listing { mut index, members, facts: _open, .. } = Listing::of(folder, to)?;
     let unwritable = |cause| PackError::Copy { path: to.to_owned(), cause };

@@ -19,6 +19,7 @@ pub(crate) const LACKS_LOCKS: &str =
 pub(crate) const NONE: u32 = u32::MAX;
 
 /// The events of a run and their dependencies. It has durations but no times; see [`crate::Schedule`].
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts of the run")]
 pub struct Timeline {
     pub(crate) title: String,
     pub(crate) groups: Vec<Group>,

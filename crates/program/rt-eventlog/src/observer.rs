@@ -47,7 +47,7 @@ impl Observer for EventLog {
             }
             Action::GivesUp(deadline) if let Some(thread) = logging_thread() => syscalls::give_up(thread, deadline),
             Action::HidesLocks if let Some(thread) = logging_thread() => {
-                crate::append_note(thread, Record::new(Op::HiddenLocks))
+                crate::append_note(thread, Record::new(Op::HiddenLocks));
             }
             Action::Finishes => crate::end_thread(Op::Finish),
             Action::Exits => crate::end_thread(Op::Exit),

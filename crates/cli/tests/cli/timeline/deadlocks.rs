@@ -22,7 +22,6 @@ fn at_both_levels(source: &str, first: usize) -> impl Iterator<Item = (Site, &'s
     let observed = compilers.take(relive_testing::repetitions(1, 4)).map(|compiler| (compiler, "syscall"));
     [("cc", "sync")].into_iter().chain(observed).map(move |(compiler, level)| {
         let site = Site::new();
-        eprintln!("{compiler} at the level {level}");
         site.run(&format!("{compiler} -O1 -w -g -pthread -o guest \"$GUESTS\"/timeline/{source}")).expect_code(0);
         (site, level)
     })

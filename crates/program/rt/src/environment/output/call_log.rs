@@ -87,7 +87,7 @@ impl Call {
                 number::CHDIR => self.log_open(WORKING_DIRECTORY, WORKING_DIRECTORY, first, 0),
                 number::RENAME => rename((WORKING_DIRECTORY, first), (WORKING_DIRECTORY, second)),
                 number::RENAMEAT | number::RENAMEAT2 => {
-                    rename((descriptor(first), second), (descriptor(third), fourth))
+                    rename((descriptor(first), second), (descriptor(third), fourth));
                 }
                 _ => {}
             }
@@ -122,10 +122,15 @@ impl Call {
                 number::FCHDIR => log(Kind::Duplicate, WORKING_DIRECTORY, fd),
                 number::PIPE | number::PIPE2 => pair(first),
                 number::SOCKETPAIR => pair(fourth),
-                number::SOCKET | number::MEMFD_CREATE | number::EVENTFD | number::EVENTFD2 | number::TIMERFD_CREATE => {
-                    log(Kind::Create, result, result);
-                }
-                number::SIGNALFD | number::SIGNALFD4 | number::INOTIFY_INIT | number::INOTIFY_INIT1 => {
+                number::SOCKET
+                | number::MEMFD_CREATE
+                | number::EVENTFD
+                | number::EVENTFD2
+                | number::TIMERFD_CREATE
+                | number::SIGNALFD
+                | number::SIGNALFD4
+                | number::INOTIFY_INIT
+                | number::INOTIFY_INIT1 => {
                     log(Kind::Create, result, result);
                 }
                 number::ACCEPT | number::ACCEPT4 => log(Kind::Accept, result, fd),

@@ -167,7 +167,7 @@ pub(super) fn enter(call: &Call) {
             call.request(Kind::Depart, object, Patience::Forever);
         }
         Function::Join(patience) => {
-            call.joined.into_iter().for_each(|it| call.request(Kind::Join, it.into(), patience))
+            call.joined.into_iter().for_each(|it| call.request(Kind::Join, it.into(), patience));
         }
         Function::InitialiseMutex | Function::DestroyMutex => {
             if call.function == Function::DestroyMutex

@@ -106,7 +106,9 @@ impl Symbols {
                 self.mappings.push(mapping);
             }
         });
-        new.iter().for_each(|(mapping, offset, path)| self.search(mapping, *offset, path));
+        for (mapping, offset, path) in new {
+            self.search(&mapping, offset, &path);
+        }
     }
 
     /// Adds the functions of the file at `path`, which is mapped from `offset` on.
@@ -147,7 +149,9 @@ impl Symbols {
         if !variables.is_empty() {
             self.libc = (path.to_vec(), bias);
         }
-        variables.into_iter().for_each(|(index, address)| self.variables[index] = bias.wrapping_add(address));
+        for (index, address) in variables {
+            self.variables[index] = bias.wrapping_add(address);
+        }
         // Any program may have a function `sem_post` or `mi_free` of its own. A sanitizer's wrappers end in libc's.
         let is_meant = |function| match function {
             Function::Allocator(_) => has_allocator,
