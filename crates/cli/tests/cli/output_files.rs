@@ -35,7 +35,7 @@ fn no_command_replaces_a_file_of_the_user() {
 #[test]
 fn an_analysis_replaces_no_file_of_the_user_in_the_trace() {
     let site = Site::new();
-    let racy = "int n; void *add(void *it) { n++; return it; } int main(void) { pthread_t t; pthread_create(&t, 0, add, 0); add(0); }";
+    let racy = "int n; void *add(void *it) { n++; return it; } int main(void) { pthread_t t; pthread_create(&t, 0, add, 0); add(0); pthread_join(t, 0); }";
     site.write("racy.c", &format!("#include <pthread.h>\n{racy}\n"));
     site.run("cc -g -pthread racy.c && relive record -q -o T ./a.out && echo '[1]' >T/sources.json").expect_code(0);
     site.run("relive races --json T >T/races.json").expect_code(66);

@@ -41,3 +41,21 @@ fn a_serial_trace_does() {
     let analysed = analyse("serial");
     assert_eq!((analysed.status, analysed.stdout.as_str()), (Some(0), "no data races\n"), "{analysed:?}");
 }
+
+/// The new thread has no event, so a replay may reach the exit before that thread has begun.
+#[test]
+fn a_thread_that_starts_just_before_the_exit_is_awaited() {
+    let sandbox = Sandbox::new();
+    let source = "#include <pthread.h>\n#include <sched.h>\nint n; void *set(void *it) { n = 1; return it; }\n\
+                  int main(void) { pthread_t t; pthread_create(&t, 0, set, 0); sched_yield(); n = 2; }\n";
+    sandbox.build("program", source);
+    let has_thread = |_: &u32| {
+        assert_eq!(sandbox.relive(["record", "-q", "--level", "sync", "./program"]).status, Some(0));
+        sandbox.relive(["dump"]).stdout.contains("0.0 thread")
+    };
+    assert!((0..1000).find(has_thread).is_some(), "the thread has never started");
+    for _ in 0..10 {
+        let analysed = sandbox.relive(["races", "-q"]);
+        assert_eq!(analysed.status, Some(66), "{analysed:?}");
+    }
+}

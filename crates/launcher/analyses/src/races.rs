@@ -383,6 +383,7 @@ impl WatchedLines {
             Ending::AsRecorded(_) | Ending::RecordingEnds(_) if certain => {
                 let what = "bytes that race in the first replay, and for which nobody raced in the second".to_owned();
                 found.unobserved.push(RawUnobserved { what, count: bytes });
+                found.complete = false;
             }
             Ending::Interrupted(_) => found.unplaced = RawUnplaced { bytes, certain: false },
             Ending::AsRecorded(_) | Ending::RecordingEnds(_) => {}

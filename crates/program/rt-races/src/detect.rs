@@ -194,7 +194,7 @@ impl Detector {
         let _entry = self.entry_lock.enter(me);
         redundant_unlocks::clear_segment();
         match detector_event {
-            DetectorEvent::Started => self.process_exit.register(me),
+            DetectorEvent::Started => self.process_exit.started(me),
             DetectorEvent::MemoryShared => single_threaded::always_instrument(),
             DetectorEvent::Event { kind, cells, exact } => self.event(me, *kind, cells, *exact),
             DetectorEvent::Created(child) => self.created(me, *child),
@@ -251,6 +251,7 @@ impl Detector {
     fn created(&self, me: u32, child: u32) {
         // The initial thread is not registered until this point.
         self.process_exit.register(me);
+        self.process_exit.expect(child);
         self.flush(me);
         self.close_sticky_reads(me);
         let made = self.clocks.create(me, child);

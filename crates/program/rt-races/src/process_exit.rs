@@ -42,6 +42,8 @@ const ENTRY_LOCK_TIMEOUT_MS: u32 = 1000;
 pub(super) struct ProcessExit {
     /// The running threads, by index.
     running: Lock<BTreeMap<u32, ThreadLog>>,
+    /// The number of recorded threads that have been created and are not running yet.
+    starting: AtomicU32,
 }
 
 /// A thread's kernel id and the location of its access log.
@@ -53,7 +55,20 @@ pub(super) struct ThreadLog {
 
 impl ProcessExit {
     pub(super) const fn new() -> Self {
-        Self { running: Lock::new(BTreeMap::new()) }
+        Self { running: Lock::new(BTreeMap::new()), starting: AtomicU32::new(0) }
+    }
+
+    /// Notes that the thread `child` is being created. If the recording has it, it may have got anywhere before the exit.
+    pub(super) fn expect(&self, child: u32) {
+        let is_recorded = child < control::control_block().thread_count
+            && control::plan().thread(child).process == control::process();
+        self.starting.fetch_add(is_recorded.into(), Ordering::Relaxed);
+    }
+
+    /// Registers the calling thread, which has just started.
+    pub(super) fn started(&self, me: u32) {
+        self.register(me);
+        let _ = self.starting.try_update(Ordering::Release, Ordering::Relaxed, |count| count.checked_sub(1));
     }
 
     /// Registers the calling thread as running, unless it is registered already.
@@ -80,6 +95,7 @@ impl ProcessExit {
     /// Clears the list in a fork child, whose only thread is inside the detector.
     pub(super) fn fork(&self) {
         self.running.lock().clear();
+        self.starting.store(0, Ordering::Relaxed);
     }
 
     /// All running threads except `me`.
@@ -112,7 +128,7 @@ impl ProcessExit {
         }
         let mut seen: BTreeMap<u32, Activity> = BTreeMap::new();
         for _ in 0..POLLS_MAX {
-            let mut busy = false;
+            let mut busy = self.starting.load(Ordering::Acquire) > 0;
             let mut loops = false;
             for (index, log) in self.others(me) {
                 let activity = seen.entry(index).or_insert_with(|| {

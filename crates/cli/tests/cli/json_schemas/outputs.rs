@@ -59,7 +59,7 @@ fn of_doctor() {
 #[test]
 fn of_the_analyses() {
     let site = built("demo/tally.c");
-    site.run("relive record -q -o T ./guest").expect_code(0);
+    site.run("relive record -q --level serial -o T ./guest").expect_code(0);
     assert!(has_items(&conforms(&site, "races", "races T", FOUND)["races"]));
     conforms(&site, "locks", "locks T", 0);
     assert!(conforms(&site, "critical-path", "critical-path --scale lock=0.5 T", 0)["prediction"].is_object());
@@ -78,7 +78,7 @@ fn of_why_and_core() {
 #[test]
 fn of_log() {
     let site = built("demo/tally.c");
-    site.run("relive record -q -o T ./guest").expect_code(0);
+    site.run("relive record -q --level serial -o T ./guest").expect_code(0);
     let at = format!("--line tally.c:{},total", line_of("demo/tally.c", "printf"));
     conforms(&site, "log", &format!("log T --stack {at} --calls worker --printed calls"), 0);
     assert_eq!(conforms(&site, "log", "log T --writes total --last 2", 0)["kind"], "write");
