@@ -16,6 +16,6 @@ def test_sum():
     with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
         client.sendall(os.environ["PRINTED"].encode())
         print(server.accept()[0].recv(100))
-    print(subprocess.run(["bash", "ways.sh"], capture_output=True, text=True).stdout)
+    print(subprocess.run(["bash", "ways.sh"], check=False, capture_output=True, text=True).stdout)
     # With -vv the report of this has every variable.
     assert "SUM" in os.environ, "the sum is wrong"
