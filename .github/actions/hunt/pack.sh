@@ -31,7 +31,8 @@ pack_and_explain() {
 count=$(find "$work/numbered" -maxdepth 1 -name '*.name' | wc -l)
 for trace in "$work"/traces/*; do
     if [ -L "$trace" ] || [ ! -d "$trace" ]; then continue; fi
-    echo "${trace##*/}" >"$work/numbered/test-$((++count)).name"
+    count=$((count + 1))
+    echo "${trace##*/}" >"$work/numbered/test-$count.name"
     mv "$trace" "$work/numbered/test-$count"
 done
 for ((number = 1; number <= count && number <= TRACES_MAX; number++)); do
@@ -57,5 +58,5 @@ if ((count > TRACES_MAX)); then
     printf '\nrelive left out %s more failed tests.\n' $((count - TRACES_MAX)) >>"$GITHUB_STEP_SUMMARY"
 fi
 if ((count > 0)); then
-    printf 'kept=%s\nfolder=%s\nname=relive-%s-%s\n' $count "$work/results" "${GITHUB_JOB:-job}" "${work##*.}" >>"$GITHUB_OUTPUT"
+    printf 'kept=%s\nfolder=%s\nname=relive-%s-%s\n' "$count" "$work/results" "${GITHUB_JOB:-job}" "${work##*.}" >>"$GITHUB_OUTPUT"
 fi

@@ -51,7 +51,6 @@ const REPLAYING: &[&str] = &[
     "critical-path T",
     "core T $RANK -o core",
     "pack T $RANK -o packed.relive",
-    "scrub T </dev/null",
 ];
 const REPLAYS: &[&str] =
     &["replay T", "replay -q T", "replay --repeat 2 T", "replay T $RANK --gdb --gdb-batch --gdb-command run"];
@@ -61,6 +60,8 @@ const READING: &[&str] = &[
     "dump T $RANK",
     "ps T $RANK",
     "ls",
+    // It replays only a trace that has its inputs.
+    "scrub T </dev/null",
     "unpack T V",
     "save T -o S",
     "trim T --keep-last 1ms -o W",

@@ -55,6 +55,14 @@ pub enum Error {
     /// The temporary copy of the trace cannot be written or read.
     #[error("blank the secrets in a copy of the trace: {0}; check the free space in relive's cache")]
     Io(#[from] io::Error),
+    /// This machine refuses to replay the unchanged trace.
+    #[error("pack {}: no secret can be blanked without a replay; --keep-all packs it as it is. {cause}", folder.display())]
+    Refused {
+        /// The trace.
+        folder: PathBuf,
+        /// Why not.
+        cause: Box<ReplayError>,
+    },
     /// The unchanged trace does not replay.
     #[error("pack {}: it does not replay, so no secret can be blanked: {headline}; --keep-all packs it as it is", folder.display())]
     Diverges {

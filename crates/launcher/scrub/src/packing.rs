@@ -33,7 +33,10 @@ pub fn pack(
     let copy = scratch.path().join("trace");
     pack::lay_out(folder, &copy)?;
     stage::inherit(&copy, folder, &Recording::open(folder)?)?;
-    let observed = replays.observe(&copy, scratch.path())?;
+    let observed = replays.observe(&copy, scratch.path()).map_err(|error| match error {
+        Error::Replay(cause) => Error::Refused { folder: folder.to_owned(), cause: cause.into() },
+        other => other,
+    })?;
     if let Some(headline) = observed.divergence {
         return Err(Error::Diverges { folder: folder.to_owned(), headline });
     }

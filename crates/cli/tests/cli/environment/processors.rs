@@ -88,7 +88,9 @@ fn a_lacking_feature_matters_only_if_the_trace_has_code_for_it() {
         ": this processor ({here}) lacks tbm, which the recording processor (Other) had; replay on a processor with \
          those features, or try --allow-processor\n"
     );
-    relive(&["pack", "-o", pack.to_str().expect("UTF-8")], &trace).expect_code(0);
+    let to = pack.to_str().expect("UTF-8");
+    assert!(relive(&["pack", "-o", to], &trace).expect_code(125).stderr.contains("--keep-all packs it as it is"));
+    relive(&["pack", "--keep-all", "-o", to], &trace).expect_code(0);
     for form in [&trace, &pack] {
         let said = relive(&["replay"], form).expect_code(125).stderr;
         assert!(said.ends_with(&refusal), "{said}");
