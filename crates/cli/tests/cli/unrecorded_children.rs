@@ -169,7 +169,8 @@ fn the_advice_for_a_go_program_names_no_option_that_fails_too() {
     for (command, code) in [
         ("races trace", 125),
         ("races --live -- ./go", 125),
-        ("record --then races ./go", 125),
+        // The status of a program that has failed comes first.
+        ("record --then races ./go", 5),
         ("races --live -- ./static", 125),
     ] {
         let ended = site.relive(&command.split(' ').collect::<Vec<_>>()).expect_code(code);
