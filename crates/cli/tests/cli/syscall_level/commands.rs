@@ -26,6 +26,24 @@ fn locks_and_gdb_name_the_holders_unless_the_program_is_stripped() {
 }
 
 #[test(full)]
+fn at_race_is_refused_only_for_a_process_at_this_level() {
+    let site = built("gcc -static", "serial/racy.c");
+    let source = "int n; void *add(void *it) { n++; return it; } \
+                  int main(void) { pthread_t t; pthread_create(&t, 0, add, 0); add(0); pthread_join(t, 0); }";
+    site.write("q.c", &format!("#include <pthread.h>\n{source}\n"));
+    expect(
+        &site,
+        "gcc -g -pthread -o q q.c && relive record -q --level serial -o mixed sh -c './p; ./q; true'",
+        0,
+        &[],
+    );
+    expect(&site, "relive record -q --level syscall -o all ./q", 0, &[]);
+    let gdb = "--gdb --gdb-batch --at-race 1";
+    expect(&site, &format!("relive replay mixed {gdb}"), 0, &["add"]);
+    expect(&site, &format!("relive replay all {gdb}"), 125, &["record with --level serial"]);
+}
+
+#[test(full)]
 fn races_never_calls_such_a_process_clean() {
     let site = built("gcc -static", "serial/racy.c");
     replays(&site, "./p");
