@@ -22,7 +22,7 @@ use relive_race_reports::raw::RawUnobserved;
 use relive_race_reports::{Options, Report, Style, Suppressions, Verdict, rule_file, sarif};
 use relive_session::replay::divergence::Report as DivergenceReport;
 use relive_session::replay::{Allow, OUT_OF_TIME, Replayer};
-use relive_store::{process_tree, source_facts};
+use relive_store::source_facts;
 use relive_trace::manifest::Level;
 use relive_trace::recording::Recording;
 use std::fs;
@@ -163,7 +163,6 @@ pub(crate) fn analyse_until_stopped(
         }
     }
     let after_end = after_early_end(replayer.recording());
-    missing::report(&process_tree::cut_off(replayer.recording(), folder), 0, false);
     let (level, program) = (manifest.level, manifest.program.path.as_path().to_owned());
     let ordered = (level == Level::Atomics).then(|| OrderedAccesses::from_manifest(&manifest.accesses));
     let extras = AnalysisExtras {

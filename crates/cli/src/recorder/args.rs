@@ -181,7 +181,7 @@ impl RecordArgs {
             learn: false,
             learnt: None,
             redact_env: Vec::new(),
-            wait: false,
+            wait: true,
             keep_last: None,
             mark_every: None,
             duration: None,

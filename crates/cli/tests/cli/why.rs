@@ -48,7 +48,13 @@ fn expect_marked_links(answer: &Value, source: &str, case: &str) {
 /// Each case of `crashes.c` is given with its kind of failure, and the end of its last chain unless that varies.
 fn check(cases: &[(&str, &str, &str)]) {
     let variants = [("-O2", ""), ("-O0", ""), ("-O2", "--level serial"), ("-O1 -fno-plt -no-pie", "--chaos --seed 1")];
-    for (flags, level) in &variants[..if long() { variants.len() } else { 1 }] {
+    let variants = &variants[..if long() { variants.len() } else { 1 }];
+    check_with(cases, &[variants, &[("-O2", "--level syscall")]].concat());
+}
+
+/// The same for each of these flags of the compiler and of `record`.
+fn check_with(cases: &[(&str, &str, &str)], variants: &[(&str, &str)]) {
+    for (flags, level) in variants {
         let site = built("why/crashes.c", &format!("-g {flags}"));
         for &(case, kind, end) in cases {
             record(&site, &format!("{level} ./guest {case}"));
@@ -94,6 +100,13 @@ fn a_long_handler_is_not_blamed_for_a_register() {
     record(&site, "./a.out");
     let answer = why(&site, "T");
     assert!(matches!(links(&answer)[..], [only] if only["place"]["line"] == 2), "{answer}");
+}
+
+#[test(full)]
+fn the_heap_of_a_static_program_is_known() {
+    let cases =
+        [("freed", "bad_read", "freed"), ("twice", "double_free", "freed"), ("unwritten", "bad_read", "unwritten")];
+    check_with(&cases, &[("-O2 -static", "")]);
 }
 
 #[test(full)]

@@ -170,7 +170,7 @@ impl Detector {
     ) -> Result<(RaceAnalysis, bool), ReplayError> {
         let folder = Scratch::new().map_err(ReplayError::Races)?;
         let (first, detected) = self.detection_pass(&folder, on_pass)?;
-        let DetectionResult { mut lines, mut missed, unseen, unflushed, seen, .. } = detected;
+        let DetectionResult { mut lines, mut missed, unseen, sharers, has_gaps, unflushed, seen, .. } = detected;
         if extras.ordering_first || matches!(plain, PlainReplay::Diverges { .. }) {
             lines.add_process_shared(seen.conflicts());
         }
@@ -186,9 +186,9 @@ impl Detector {
         let bytes =
             lines.racing.values().chain(lines.last_reads.values()).map(|bytes| u64::from(bytes.count_ones())).sum();
         missed.extend(coverage::unchecked_loads(self.replayer.recording(), &lines));
-        missed.extend(coverage::unseen_programs(&self.replayer, &unseen));
-        let mut found =
-            RawReport { complete: complete && unseen.is_empty(), unobserved: missed, ..RawReport::default() };
+        let gaps = coverage::of_processes(&self.replayer, &unseen, &sharers);
+        let complete = complete && !has_gaps && gaps.is_empty();
+        let mut found = RawReport { complete, unobserved: [missed, gaps].concat(), ..RawReport::default() };
         let goes_on = self.replayer.goes_on_after(&first.ending) && !(extras.needs_whole_run && left_at.is_some());
         let ordering = if goes_on && (extras.ordering_first || self.replayer.instrument().stuck_spin.is_some()) {
             self.ordering_pass(&folder, &lines, &found, options, on_pass)?

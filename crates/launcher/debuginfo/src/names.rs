@@ -176,6 +176,8 @@ pub struct Typed {
     pub is_atomic: bool,
     /// The struct type and member path, e.g. `node.next`.
     pub member: Option<String>,
+    /// The member path alone, e.g. `.next`. A struct may have no name.
+    pub path: String,
     /// The member's type, if it is a scalar.
     pub scalar: Option<Scalar>,
     /// The size of the struct, or 0 if its type is incomplete.
@@ -372,6 +374,7 @@ impl Symbols {
         Some(Typed {
             is_atomic: reached.is_atomic,
             member,
+            path,
             scalar: base,
             object_size: code.typing.types.size(reached.of),
             is_disputed: reached.is_disputed,

@@ -8,6 +8,7 @@ mod atomics;
 mod grouping;
 mod naming;
 mod possible;
+mod regions;
 
 use crate::annotations::Annotations;
 use crate::classify::{Class, LoadUse};
@@ -169,6 +170,10 @@ pub struct Race {
     pub count: u64,
     /// Both accesses, in the order of the replay.
     pub accesses: [Access; 2],
+    /// Whether both accesses are plain writes, in this race or in one that was merged into it.
+    pub has_two_writes: bool,
+    /// For a variable of an OpenMP region: the other source lines at which it races, as `file.c:31`.
+    pub other_lines: BTreeSet<String>,
     /// The text of the rule that hides the race.
     pub suppressed: Option<String>,
     /// A suggested rule that would hide it.

@@ -113,10 +113,18 @@ impl Report {
         let mut times = if race.count > 1 { format!("; seen {} times", race.count) } else { String::new() };
         let bytes = race.bytes_in_all();
         if bytes > race.size() {
-            times = format!("{times}; {bytes} bytes race at these two locations");
+            let place = if race.other_lines.is_empty() { "at these two locations" } else { "in all" };
+            times = format!("{times}; {bytes} bytes race {place}");
         }
         page.hanging(2, 4, Paint::Plain, &format!("{}{times}", words::certainty(race)))?;
         object::write(page, self, race)?;
+        if !race.other_lines.is_empty() {
+            let lines: Vec<&str> = race.other_lines.iter().map(String::as_str).collect();
+            page.hanging(2, 4, Paint::Plain, &format!("it also races at {}", lines.join(", ")))?;
+        }
+        if let Some(hint) = race.hint() {
+            page.hanging(2, 4, Paint::Plain, &format!("hint: {hint}"))?;
+        }
         for (index, access) in race.accesses.iter().enumerate() {
             page.blank()?;
             access::write(page, self, race, access, index == 1 && race.accesses[0].thread == access.thread)?;

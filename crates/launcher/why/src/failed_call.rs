@@ -46,7 +46,12 @@ fn path(past: &mut Past<'_>, call: &Returned) -> Result<Option<String>, EngineEr
     let row = row(call.number);
     let takes_path = row.order == Some(Order::ChangesNames)
         || row.name.starts_with("exec")
-        || matches!(row.descriptors, Some(DescriptorUse::Opens(_) | DescriptorUse::LooksUp | DescriptorUse::Stats));
+        || matches!(
+            row.descriptors,
+            Some(
+                DescriptorUse::Opens(_) | DescriptorUse::LooksUp(_) | DescriptorUse::Aliases(..) | DescriptorUse::Stats
+            )
+        );
     for &address in if takes_path { &call.arguments[..2] } else { &[] } {
         let bytes = past.inspector.read(address, PATH_BYTES_MAX)?;
         if let Some(end @ 1..) = bytes.iter().position(|&byte| byte == 0) {
@@ -58,12 +63,13 @@ fn path(past: &mut Past<'_>, call: &Returned) -> Result<Option<String>, EngineEr
 
 /// The descriptors that `call` has passed, with its main object first.
 fn descriptors(call: &Returned) -> Vec<i32> {
-    use DescriptorUse::{Accepts, AddsToPoller, Closes, Controls, Duplicates, Reads, Replaces};
+    use DescriptorUse::{Accepts, AddsToPoller, Closes, Controls, Duplicates, Lists, Reads, Replaces};
     let row = row(call.number);
-    let takes_one = matches!(row.descriptors, Some(Reads | Accepts | Duplicates | Replaces | Controls | Closes))
-        || matches!(row.order, Some(Order::ReleasesDescriptor | Order::ExchangesDescriptor))
-        || matches!(row.blocking, Some(Blocking::OnDescriptor | Blocking::OnDevice))
-        || call.result == BAD_DESCRIPTOR;
+    let takes_one =
+        matches!(row.descriptors, Some(Reads | Lists | Accepts | Duplicates | Replaces | Controls | Closes))
+            || matches!(row.order, Some(Order::ReleasesDescriptor | Order::ExchangesDescriptor))
+            || matches!(row.blocking, Some(Blocking::OnDescriptor | Blocking::OnDevice))
+            || call.result == BAD_DESCRIPTOR;
     let indices: &[usize] = match row.descriptors {
         Some(AddsToPoller) => &[2, 0],
         _ if row.name == "mmap" => &[4][..takes_one.into()],

@@ -82,8 +82,13 @@ impl Layout {
     }
 
     fn find_heap_functions(&self) -> Option<[u64; HEAP_FUNCTIONS.len()]> {
-        let libc = self.code.iter().find(|module| base_name(module.path()).starts_with("libc.so"))?;
-        let all = self.functions(libc.start, |name| HEAP_FUNCTIONS.iter().any(|known| known.1 == name));
+        /// Only glibc's allocator has this function, and so its headers. A static program has it if it has `malloc`.
+        const OF_GLIBC: &str = "malloc_trim";
+        let is_libc = |module: &&RawModule| base_name(module.path()).starts_with("libc.so");
+        let libc = self.code.iter().find(is_libc).or(self.code.first())?;
+        let all =
+            self.functions(libc.start, |name| name == OF_GLIBC || HEAP_FUNCTIONS.iter().any(|known| known.1 == name));
+        all.iter().find(|(name, _)| name == OF_GLIBC)?;
         let address = |wanted| all.iter().find(|(name, _)| name == wanted).map(|&(_, address)| address);
         HEAP_FUNCTIONS.iter().map(|known| address(known.1)).collect::<Option<Vec<_>>>()?.try_into().ok()
     }

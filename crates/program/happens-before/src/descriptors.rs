@@ -1,8 +1,8 @@
 //! Decides which I/O operations can order each other, from the descriptors that they use.
 //!
 //! Each descriptor belongs to a [`Channel`]. A write releases its channel and a read acquires it. The two ends of a pipe
-//! share a channel of their own. All files share one and all sockets another, because only the kernel knows which of
-//! them are the same or connected. A descriptor of unknown origin may be any of these.
+//! share a channel of their own. So do the files that have the same name, whatever their directories are. All
+//! sockets share one, because only the kernel knows which of them are connected. A descriptor of unknown origin may be any of these.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +15,12 @@ pub enum Channel {
     /// Connected to every other channel.
     #[default]
     Unknown,
-    /// Everything that is opened by name, and the names themselves.
+    /// Connected to every file.
     Files,
+    /// The files whose name has this hash.
+    File(u16),
     /// All sockets except socket pairs.
     Sockets,
-    /// What stdio writes to a file. Looking up a name does not show that, so two threads that log are not ordered by a `stat`.
-    Streams,
     /// A pipe, socket pair, eventfd, timerfd or epoll instance, by its serial number.
     Private(u64),
 }
@@ -29,26 +29,35 @@ pub enum Channel {
 const FIRST_KEY: u64 = 1 << 62;
 /// The key that every channel releases.
 const ALL_KEY: u64 = FIRST_KEY;
+/// The key that every file releases.
+const ANY_FILE_KEY: u64 = FIRST_KEY + 1;
 
 impl Channel {
     /// The keys in the vector clocks that a write to the channel releases.
-    pub fn released(self) -> [u64; 2] {
-        [self.key(), ALL_KEY]
+    pub fn released(self) -> impl Iterator<Item = u64> {
+        let of_files = matches!(self, Self::Files | Self::File(_)).then_some(ANY_FILE_KEY);
+        [self.key(), ALL_KEY].into_iter().chain(of_files)
     }
 
     /// The keys in the vector clocks that a read from the channel acquires.
-    pub fn acquired(self) -> [u64; 2] {
-        [if self == Self::Unknown { ALL_KEY } else { self.key() }, Self::Unknown.key()]
+    pub fn acquired(self) -> impl Iterator<Item = u64> {
+        let own = match self {
+            Self::Unknown => ALL_KEY,
+            Self::Files => ANY_FILE_KEY,
+            _ => self.key(),
+        };
+        let of_files = matches!(self, Self::File(_)).then(|| Self::Files.key());
+        [own, Self::Unknown.key()].into_iter().chain(of_files)
     }
 
     fn key(self) -> u64 {
         FIRST_KEY
             + match self {
-                Self::Unknown => 1,
-                Self::Files => 2,
-                Self::Sockets => 3,
-                Self::Streams => 4,
-                Self::Private(number) => 5 + number,
+                Self::Unknown => 2,
+                Self::Files => 3,
+                Self::Sockets => 4,
+                Self::File(hash) => 5 + u64::from(hash),
+                Self::Private(number) => 6 + u64::from(u16::MAX) + number,
             }
     }
 }
@@ -70,6 +79,10 @@ struct Slot {
 pub struct Descriptors {
     slots: BTreeMap<u32, Slot>,
     created: u64,
+    /// The hashes of the names that a file has had besides another one.
+    aliases: BTreeSet<u16>,
+    /// A child process may copy any file to any other.
+    is_shared: bool,
 }
 
 impl Descriptors {
@@ -77,6 +90,41 @@ impl Descriptors {
     pub fn new_channel(&mut self) -> Channel {
         self.created += 1;
         Channel::Private(self.created)
+    }
+
+    /// The channel of what is at `path`.
+    pub fn of_path(&self, path: &[u8]) -> Channel {
+        let has = |part: &[u8]| path.windows(part.len()).any(|window| window == part);
+        let name = path.rsplit(|&byte| byte == b'/').find(|name| !name.is_empty()).unwrap_or_default();
+        if path.starts_with(b"/dev/std") || has(b"/fd/") && (path.starts_with(b"/dev/") || path.starts_with(b"/proc/"))
+        {
+            // It names another descriptor.
+            Channel::Unknown
+        } else if path.starts_with(b"/dev/pt") || path.starts_with(b"/dev/tty") {
+            // The two sides of a terminal have different names.
+            Channel::Files
+        } else {
+            self.widened(Channel::File(
+                name.iter().fold(0u16, |hash, &byte| hash.wrapping_mul(251).wrapping_add(byte.into())),
+            ))
+        }
+    }
+
+    /// Notes that the file at `old` is now also, or only, at `new`.
+    pub fn alias(&mut self, old: &[u8], new: &[u8]) {
+        for path in [old, new] {
+            if let Channel::File(hash) = self.of_path(path) {
+                self.aliases.insert(hash);
+            }
+        }
+    }
+
+    /// Replaces the channel of a file that is no longer known by its name.
+    fn widened(&self, channel: Channel) -> Channel {
+        match channel {
+            Channel::File(hash) if self.is_shared || self.aliases.contains(&hash) => Channel::Files,
+            _ => channel,
+        }
     }
 
     /// Notes a new descriptor.
@@ -130,6 +178,7 @@ impl Descriptors {
 
     /// Notes that a child process has inherited the descriptors. It may pass data from any of them to any other.
     pub fn share(&mut self) {
+        self.is_shared = true;
         for slot in self.slots.values_mut().filter(|slot| matches!(slot.channel, Channel::Private(_))) {
             slot.channel = Channel::Unknown;
         }
@@ -137,13 +186,13 @@ impl Descriptors {
 
     /// The channel that a write to `descriptor` releases.
     pub fn channel(&self, descriptor: u32) -> Channel {
-        self.slots.get(&descriptor).map_or(Channel::Unknown, |slot| slot.channel)
+        self.slots.get(&descriptor).map_or(Channel::Unknown, |slot| self.widened(slot.channel))
     }
 
     /// The channels that a thread observes when it reads `descriptor` or finds it ready.
     pub fn sources(&self, descriptor: u32) -> impl Iterator<Item = Channel> {
         let watched = self.slots.get(&descriptor).and_then(|slot| slot.watched.as_ref());
-        watched.into_iter().flatten().copied().chain([self.channel(descriptor)])
+        watched.into_iter().flatten().map(|&channel| self.widened(channel)).chain([self.channel(descriptor)])
     }
 
     /// The one channel that stands for a descriptor. An epoll instance has several.
@@ -157,7 +206,7 @@ mod tests {
     use super::{Channel, Descriptors};
 
     fn orders(descriptors: &Descriptors, written: u32, read: u32) -> bool {
-        let released = descriptors.channel(written).released();
+        let released: Vec<_> = descriptors.channel(written).released().collect();
         descriptors.sources(read).flat_map(Channel::acquired).any(|key| released.contains(&key))
     }
 
@@ -181,6 +230,17 @@ mod tests {
         assert_eq!(readers(4), [true, false, false, true, true]);
         assert_eq!(readers(7), [false, false, true, false, true]);
         assert_eq!(readers(99), [true; 5]);
+    }
+
+    #[test]
+    fn files_are_told_apart_by_name_until_one_gets_another() {
+        let mut descriptors = example();
+        for (descriptor, path) in (10..).zip(["log", "/var/log/", "other", "third", "/proc/self/fd/4"]) {
+            descriptors.open(descriptor, descriptors.of_path(path.as_bytes()));
+        }
+        assert_eq!([7, 11, 12, 14].map(|read| orders(&descriptors, 10, read)), [true, true, false, true]);
+        descriptors.alias(b"log", b"other");
+        assert!(orders(&descriptors, 10, 12) && !orders(&descriptors, 13, 3));
     }
 
     #[test]

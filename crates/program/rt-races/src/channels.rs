@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use relive_dbi::read_own_memory;
 use relive_happens_before::descriptors::{Channel, Descriptors};
 use relive_rt::state::object_clock::IoTarget;
-use relive_sys::linux::constants::F_DUPFD_CLOEXEC;
+use relive_sys::linux::constants::{F_DUPFD_CLOEXEC, PAGE};
 pub(super) use relive_syscall_table::DescriptorUse as Effect;
 
 const F_DUPFD: usize = 0;
@@ -60,12 +60,13 @@ impl Channels {
         match target {
             IoTarget::Unknown => Channel::Unknown,
             IoTarget::Names => Channel::Files,
-            IoTarget::Descriptor(descriptor) => self.descriptors.channel(descriptor),
-            IoTarget::Stream(descriptor) => match self.descriptors.channel(descriptor) {
-                Channel::Files | Channel::Unknown => Channel::Streams,
-                other => other,
-            },
+            IoTarget::Path(path) => self.of_path(path),
+            IoTarget::Descriptor(descriptor) | IoTarget::Stream(descriptor) => self.descriptors.channel(descriptor),
         }
+    }
+
+    fn of_path(&self, path: usize) -> Channel {
+        self.descriptors.of_path(&string_at(path))
     }
 
     /// The channels of an acquire event of thread `me`.
@@ -86,7 +87,6 @@ impl Channels {
     /// Follows a system call of thread `me`.
     pub(super) fn follow(&mut self, me: u32, call: &Syscall<'_>) {
         if let Some(mut channels) = self.observed_by(call) {
-            channels.extend((call.effect == Effect::Reads || channels != [Channel::Files]).then_some(Channel::Streams));
             channels.sort_unstable();
             channels.dedup();
             self.observed.insert(me, channels);
@@ -99,9 +99,11 @@ impl Channels {
     fn update(&mut self, call: &Syscall<'_>, result: u32) {
         const CLOSE_RANGE_CLOEXEC: u32 = 4;
         let descriptors = &mut self.descriptors;
+        let path_in = |index: u8| string_at(call.arguments[usize::from(index)]);
         let [first, second, third, ..] = call.arguments.map(|argument| argument as u32);
         match call.effect {
-            Effect::Opens(path) => descriptors.open(result, channel_of_path(call.arguments[usize::from(path)])),
+            Effect::Opens(path) => descriptors.open(result, descriptors.of_path(&path_in(path))),
+            Effect::Aliases(old, new) => descriptors.alias(&path_in(old), &path_in(new)),
             Effect::CreatesPair(array) => {
                 let ends = word_at(call.arguments[usize::from(array)] as u64);
                 let channel = descriptors.new_channel();
@@ -139,7 +141,10 @@ impl Channels {
             Effect::Reads | Effect::Accepts | Effect::Controls => sources(first as u32).collect(),
             // An empty path stands for the descriptor.
             Effect::Stats if word_at(second as u64) as u8 == 0 => sources(first as u32).collect(),
-            Effect::Opens(_) | Effect::LooksUp | Effect::Stats => [Channel::Files].into(),
+            Effect::Stats => [self.of_path(second)].into(),
+            Effect::Opens(path) | Effect::LooksUp(path) => [self.of_path(call.arguments[usize::from(path)])].into(),
+            Effect::Aliases(old, new) => [old, new].map(|path| self.of_path(call.arguments[usize::from(path)])).into(),
+            Effect::Lists => [Channel::Files].into(),
             Effect::Polls if call.result > 0 => {
                 // SAFETY: the call has succeeded, so this is its array of eight-byte entries.
                 let entry = |index| unsafe { (first as *const u64).add(index).read_unaligned() };
@@ -163,10 +168,20 @@ fn members(set: usize, count: u32) -> impl Iterator<Item = u32> {
     })
 }
 
-/// The channel of what is opened at a path. Some paths name another descriptor.
-fn channel_of_path(path: usize) -> Channel {
-    let mut start = [0; 8];
-    read_own_memory(path as u64, &mut start);
-    let is_alias = [&b"/proc/"[..], b"/dev/fd/", b"/dev/std"].iter().any(|alias| start.starts_with(alias));
-    if is_alias { Channel::Unknown } else { Channel::Files }
+/// The path at `address`, as far as it is readable.
+fn string_at(address: usize) -> Vec<u8> {
+    let mut path = Vec::new();
+    let mut part = [0; 256];
+    while path.len() < PAGE {
+        let start = address.wrapping_add(path.len());
+        // The kernel reads all of a request or nothing.
+        let wanted = part.len().min(PAGE - start % PAGE);
+        let read = read_own_memory(start as u64, &mut part[..wanted]);
+        let length = part[..read].iter().position(|&byte| byte == 0).unwrap_or(read);
+        path.extend_from_slice(&part[..length]);
+        if length < wanted {
+            break;
+        }
+    }
+    path
 }

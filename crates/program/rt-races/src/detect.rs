@@ -407,6 +407,7 @@ impl Detector {
         self.openmp.fork();
         self.process_exit.fork();
         self.report_image(word::BEGUN);
+        self.report_shared_files();
         self.identify.lock().fork(self.pass, me);
         access_tool::watch_only(|_| true);
         single_threaded::forked();

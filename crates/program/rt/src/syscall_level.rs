@@ -67,7 +67,7 @@ pub struct Image {
 }
 
 /// Records or replays the program. `hide_runtime` takes this library out of the session's `LD_PRELOAD`. `instrument` may
-/// create the translator with an observer's tool. It is told whether the process begins at a snapshot.
+/// create the translator with an observer's tool. Its argument says whether the process begins at a snapshot.
 ///
 /// # Safety
 /// Call it once, in the only thread of a process in which only the starter has run. The kernel must allow `wrfsbase`.

@@ -132,9 +132,13 @@ pub enum DescriptorUse {
     Polls,
     /// Observes the ready descriptors of three `fd_set` arguments.
     Selects,
-    /// Observes the file system.
-    LooksUp,
-    /// Observes the file system or, if the path is empty, the descriptor in the first argument.
+    /// Observes the file whose path is the argument with this index.
+    LooksUp(u8),
+    /// Gives the file at the first of these arguments the path at the second.
+    Aliases(u8, u8),
+    /// Observes the names in the directory whose descriptor is the first argument.
+    Lists,
+    /// Observes the file whose path is the second argument or, if that is empty, the descriptor in the first.
     Stats,
     /// May observe any descriptor.
     ObservesAll,
@@ -311,7 +315,10 @@ mod tests {
             if let Some(Order::ByOpenFlags(index)) = call.order {
                 check(index);
             }
-            if let Some(DescriptorUse::Opens(index) | DescriptorUse::CreatesPair(index)) = call.descriptors {
+            if let Some(
+                DescriptorUse::Opens(index) | DescriptorUse::CreatesPair(index) | DescriptorUse::LooksUp(index),
+            ) = call.descriptors
+            {
                 check(index);
             }
             if let Some(mask) = call.mask {

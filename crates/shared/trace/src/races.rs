@@ -40,9 +40,6 @@ pub const UNOBSERVED_FUNCTIONS: &[&CStr] = &[
     c"wcsxfrm",
     c"wcscoll",
     c"wcstok",
-    c"wcsspn",
-    c"wcscspn",
-    c"wcspbrk",
     c"wcstol",
     c"wcstoul",
     c"wcstoll",
@@ -70,15 +67,8 @@ pub const UNOBSERVED_FUNCTIONS: &[&CStr] = &[
     c"getsubopt",
     c"regcomp",
     c"regexec",
-    c"fnmatch",
     c"glob",
     c"wordexp",
-    c"inet_aton",
-    c"inet_pton",
-    c"inet_ntop",
-    c"random_r",
-    c"drand48_r",
-    c"lrand48_r",
     c"hsearch_r",
     c"lsearch",
     c"lfind",
@@ -151,6 +141,9 @@ pub mod word {
 
     /// The process image whose index is the second word is not analysed. The third word is one of [`unseen`].
     pub const UNSEEN: u64 = 26;
+
+    /// The process image whose index is the second word has a writable shared mapping of the file that the third identifies.
+    pub const SHARES: u64 = 27;
 
     /// Why the synchronisation of a process at the syscall level is unknown.
     pub mod unseen {

@@ -60,10 +60,30 @@ pub(super) fn add_gaps(found: &mut RawReport, gaps: impl Iterator<Item = (String
     }
 }
 
-/// Names the programs of the process images that were not analysed, with the reasons.
-pub(super) fn unseen_programs(replayer: &Replayer, images: &BTreeMap<u64, u64>) -> Vec<RawUnobserved> {
-    let members =
-        if images.is_empty() { Vec::new() } else { process_tree::members(replayer.recording(), replayer.folder()) };
+/// What the analysis lacks of whole processes: those that are `unseen`, with their reasons, the memory of the `sharers` of each
+/// file, and the rest of those that outlived the recording.
+pub(super) fn of_processes(
+    replayer: &Replayer,
+    unseen: &BTreeMap<u64, u64>,
+    sharers: &BTreeMap<u64, BTreeSet<u64>>,
+) -> Vec<RawUnobserved> {
+    let recording = replayer.recording();
+    let mut gaps = unseen_programs(replayer, unseen);
+    let pid = |&image: &u64| recording.process(image as u32).map(|process| process.pid);
+    if sharers.values().any(|images| images.iter().map(pid).collect::<BTreeSet<_>>().len() > 1) {
+        gaps.insert("races between processes in the memory that they share".to_owned());
+    }
+    for process in process_tree::cut_off(recording, replayer.folder()) {
+        let name = process.name.escape_debug();
+        gaps.insert(format!("the rest of the program {name}, which outlived the first process; record with --wait"));
+    }
+    gaps.into_iter().map(|what| RawUnobserved { what, count: 1 }).collect()
+}
+
+fn unseen_programs(replayer: &Replayer, images: &BTreeMap<u64, u64>) -> BTreeSet<String> {
+    if images.is_empty() {
+        return BTreeSet::new();
+    }
     let describe = |member: &process_tree::Member| {
         let why = match *images.get(&member.index.into())? {
             unseen::GO => "is written in Go; use `go build -race`",
@@ -72,8 +92,7 @@ pub(super) fn unseen_programs(replayer: &Replayer, images: &BTreeMap<u64, u64>) 
         };
         Some(format!("the program {}, which {why}", member.name().escape_debug()))
     };
-    let gaps: BTreeSet<String> = members.iter().filter_map(describe).collect();
-    gaps.into_iter().map(|what| RawUnobserved { what, count: 1 }).collect()
+    process_tree::members(replayer.recording(), replayer.folder()).iter().filter_map(describe).collect()
 }
 
 /// At the sync level no pass compares locked instructions with plain loads. `--level auto` chooses that level only for

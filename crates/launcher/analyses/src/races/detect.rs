@@ -29,6 +29,10 @@ pub(super) struct DetectionResult {
     pub(super) missed: Vec<RawUnobserved>,
     /// The process images that were not analysed, each with one of [`word::unseen`].
     pub(super) unseen: BTreeMap<u64, u64>,
+    /// The process images that have a writable shared mapping of each file.
+    pub(super) sharers: BTreeMap<u64, BTreeSet<u64>>,
+    /// Whether accesses or edges are among what was [missed](Self::missed).
+    pub(super) has_gaps: bool,
     /// How many processes ended without writing their final results.
     pub(super) unflushed: u64,
     /// The accesses of each process to process-shared memory.
@@ -193,6 +197,7 @@ impl Scratch {
         let (mut lines, mut missed) = (WatchedLines::default(), BTreeMap::new());
         let (mut undecided, mut seen) = (BTreeSet::new(), SharedAccesses::default());
         let (mut begun, mut ended, mut unseen) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
+        let (mut sharers, mut has_gaps) = (BTreeMap::<u64, BTreeSet<u64>>::new(), false);
         for (process, words) in take_result_files(&self.0, FOUND)?.into_iter().enumerate() {
             for record in words.as_chunks::<{ word::COUNT }>().0 {
                 match *record {
@@ -212,14 +217,20 @@ impl Scratch {
                     [word::BEGUN, process, _] => _ = begun.insert(process),
                     [word::UNSEEN, process, why] => _ = unseen.insert(process, why),
                     [word::ENDED, process, _] => _ = ended.insert(process),
-                    [what, which, count] => *missed.entry(describe_unobserved(what, which)).or_default() += count,
+                    [word::SHARES, process, file] => _ = sharers.entry(file).or_default().insert(process),
+                    [what, which, count] => {
+                        // These two were seen, and judged as well as the run allows.
+                        has_gaps |= what != word::NATIVE
+                            || !matches!(which, not_translated::UNKNOWN_LOADS | not_translated::CHUNKS);
+                        *missed.entry(describe_unobserved(what, which)).or_default() += count;
+                    }
                 }
             }
         }
         let missed = missed.into_iter().map(|(what, count)| RawUnobserved { what, count }).collect();
         // If there is no record at all, the detector did not run or could not write.
         let unflushed = if begun.is_empty() && unseen.is_empty() { 1 } else { begun.difference(&ended).count() as u64 };
-        Ok(DetectionResult { lines, missed, unseen, unflushed, seen, undecided })
+        Ok(DetectionResult { lines, missed, unseen, sharers, has_gaps, unflushed, seen, undecided })
     }
 }
 

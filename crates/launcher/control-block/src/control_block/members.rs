@@ -7,8 +7,8 @@ use super::NAME;
 use relive_processes::maps::{self, Mapping};
 use std::path::Path;
 
-/// The processes that have one control block mapped, apart from the launcher. Such a process has not merely reused the id
-/// of one that has ended.
+/// The processes that have one control block mapped, except the launcher. A process that has only reused the id of
+/// one that has ended is not among them.
 #[derive(Clone, Copy, Debug)]
 pub struct Members {
     pub(super) inode: u64,

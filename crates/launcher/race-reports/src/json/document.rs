@@ -83,6 +83,10 @@ pub(super) struct RaceJson<'a> {
     pub(super) object: ObjectJson<'a>,
     /// How often.
     pub(super) count: u64,
+    /// For a variable of an OpenMP region: the other source lines at which it races, as `file.c:31`.
+    pub(super) other_lines: &'a std::collections::BTreeSet<String>,
+    /// What may be wrong with that region's clauses.
+    pub(super) hint: Option<String>,
     /// Both accesses, in the order of the replay.
     #[schemars(length(equal = 2))]
     pub(super) accesses: Vec<AccessJson<'a>>,

@@ -4,6 +4,8 @@
 //! called from two lines gives two races, and a loop or a `memcpy` gives one. A frame without a line uses its module
 //! and offset. The variable is the whole variable, so all elements of an array give one race. Unnamed objects such as
 //! heap blocks are distinguished only by location. Suppressed races are never merged with unsuppressed ones.
+//!
+//! A variable that the threads of an OpenMP region share gives one race, wherever they use it.
 
 use super::Race;
 use crate::raw::{AccessKind, Certainty, RaceKind};
@@ -26,6 +28,9 @@ pub(super) fn group(races: Vec<Race>) -> Vec<Race> {
             continue;
         };
         let count = group.count.saturating_add(race.count);
+        let has_two_writes = group.has_two_writes || race.has_two_writes;
+        let mut other_lines = std::mem::take(&mut group.other_lines);
+        other_lines.extend(group.source_lines().chain(race.source_lines()));
         let mut lines = std::mem::take(&mut group.lines);
         race.lines.iter().for_each(|(&line, bytes)| *lines.entry(line).or_default() |= bytes);
         if race.certainty < group.certainty {
@@ -34,7 +39,9 @@ pub(super) fn group(races: Vec<Race>) -> Vec<Race> {
             // Of a plain update, the store shows better than the load that an atomic one is lost.
             *group = Race { certainty: group.certainty, ..race };
         }
-        (group.count, group.lines) = (count, lines);
+        other_lines.retain(|line| group.source_lines().all(|shown| shown != *line));
+        (group.count, group.lines, group.has_two_writes, group.other_lines) =
+            (count, lines, has_two_writes, other_lines);
     }
     groups
 }
@@ -47,6 +54,9 @@ fn key(race: &Race) -> Key {
     let mut locations = race.stacks().map(location);
     locations.sort();
     let variable = race.object.variable().map(str::to_owned);
+    if let Some(shared) = race.shared_variable() {
+        locations = [vec![shared.identity], Vec::new()];
+    }
     let class = [race.certainty == Certainty::PossibleAtomic, race.to_decide.is_some()];
     (race.kind, class, race.suppressed.clone(), variable, locations)
 }

@@ -62,7 +62,10 @@ impl<'a> Namer<'a> {
         let mut accesses = [&raw.accesses[0], &raw.accesses[1]].map(|access| self.access(access));
         // Other objects are variables, whose types are already known.
         let mut typed = Typed::default();
-        if matches!(object, Object::Heap(_) | Object::Unknown) {
+        // gcc passes the shared scalars of a parallel region in a struct without a name, on the stack.
+        let is_passed =
+            matches!(object, Object::Stack { local: None, .. }) && accesses.iter().all(Access::is_in_region);
+        if is_passed || matches!(object, Object::Heap(_) | Object::Unknown) {
             let types = [0, 1].map(|which| {
                 // For an access made by a call, `pc` is the return address, and the instruction there accesses
                 // something else.
@@ -81,11 +84,12 @@ impl<'a> Namer<'a> {
             bytes: raw.bytes,
             lines: raw.racing_lines(),
             object,
-            member: typed.member,
+            member: if is_passed { typed.path.strip_prefix('.').map(str::to_owned) } else { typed.member },
             scalar: typed.scalar,
             count: raw.count,
             lacking: raw.lacking.clone(),
             is_on_variable: raw.is_on_variable,
+            has_two_writes: accesses.iter().all(|access| access.kind == AccessKind::Write),
             accesses,
             ..Race::default()
         }

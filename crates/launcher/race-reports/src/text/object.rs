@@ -30,7 +30,7 @@ pub(super) fn write(page: &mut Page<'_>, report: &Report, race: &Race) -> fmt::R
                     let declared = declared(local.declared.as_ref());
                     format!("{}: {bytes}, local of {}(){declared}, on the stack of {owner}", local.name, local.function)
                 }
-                None => format!("{bytes}, on the stack of {owner}"),
+                None => format!("{}{bytes}, on the stack of {owner}", member(race)),
             }
         }
         Object::ThreadLocal { thread: owner, variable } => {

@@ -62,6 +62,7 @@ fn object(race: &Race) -> String {
             None => "a heap block".to_owned(),
         },
         Object::Stack { local: Some(local), .. } => format!("{} of {}()", local.name, local.function),
+        Object::Stack { local: None, .. } if let Some(name) = &race.member => name.clone(),
         Object::Global(Global { name: Some(name), .. })
         | Object::ThreadLocal { variable: Some(Global { name: Some(name), .. }), .. } => name.clone(),
         _ => match &race.member {

@@ -59,7 +59,15 @@ impl Calls {
         }
         let is_transfer = TRANSFERS.split(' ').any(|name| name == row.name);
         let is_on_file = row.order == Some(Order::ChangesNames)
-            || matches!(row.descriptors, Some(DescriptorUse::Opens(_) | DescriptorUse::LooksUp | DescriptorUse::Stats));
+            || matches!(
+                row.descriptors,
+                Some(
+                    DescriptorUse::Opens(_)
+                        | DescriptorUse::LooksUp(_)
+                        | DescriptorUse::Aliases(..)
+                        | DescriptorUse::Stats
+                )
+            );
         if is_transfer || is_on_file {
             // `fstat` takes only a descriptor, and `faccessat` a path too.
             let has_path = !is_transfer && (!row.name.starts_with('f') || row.name.replace("stat", "").contains("at"));

@@ -28,7 +28,7 @@ fn contents_pass(fd: u32, test: impl FnOnce(&[u8]) -> bool) -> bool {
 
 /// Whether the program goes below the interface that the preloaded library intercepts.
 ///
-/// An import alone does not show that, and the syscall level has no race detection. A program with pthreads mostly uses
+/// An import alone does not show that, and the syscall level cannot be parallel. A program with pthreads mostly uses
 /// `clone` for processes, as the death tests of `gtest` do. And one that prints its own backtraces, as redis does, cancels
 /// its threads only after a crash.
 fn bypasses_pthreads(file: &[u8]) -> bool {

@@ -159,7 +159,7 @@ pub(super) fn look_up() {
 
 /// True if the reads of an instrumented instruction at `ip` count.
 pub(super) fn is_read(ip: u64) -> bool {
-    KNOWN.lock().function(ip).is_none_or(|counted| counted == Counted::All)
+    !LIBM.code().contains(&ip) && KNOWN.lock().function(ip).is_none_or(|counted| counted == Counted::All)
 }
 
 /// True if `ip` is the jump of a PLT stub (`jmp [rip + slot]`, `push number`, `jmp`), which reads a GOT slot.
@@ -228,6 +228,7 @@ pub(super) fn is_observed(ip: u64) -> bool {
     let mut known = KNOWN.lock();
     let known = &mut *known;
     known.counts(ip)
+        || LIBM.code().contains(&ip)
         || known.function(ip).is_some_and(|counted| counted != Counted::Nothing)
         || known.is_of_container(ip)
 }
@@ -274,6 +275,8 @@ impl Library {
 }
 
 static CXX_RUNTIME: Library = Library::named(b"libstdc++");
+/// Only its writes count. It reads nothing but its tables, and writes only to its stack and to its results.
+static LIBM: Library = Library::named(b"libm.so");
 static LIBATOMIC: Library = Library::named(b"libatomic.so");
 
 /// True if `ip`, which has been translated, is in libstdc++.
@@ -342,7 +345,7 @@ fn find(files: &[(Range<u64>, CodeOwner)], ip: u64) -> Option<CodeOwner> {
 
 fn read(files: &mut Vec<(Range<u64>, CodeOwner)>) {
     files.clear();
-    let mut libraries = [(&CXX_RUNTIME, 0..0), (&LIBATOMIC, 0..0)];
+    let mut libraries = [(&CXX_RUNTIME, 0..0), (&LIBATOMIC, 0..0), (&LIBM, 0..0)];
     maps::each_file_of_code(|range, _, path| {
         let name = path.rsplit(|&b| b == b'/').next().unwrap_or(path);
         files.push((range.start as u64..range.end as u64, CodeOwner::of(name)));

@@ -23,7 +23,8 @@ impl Detector {
         let is_checked = channels.is_sole(descriptor) || call.result == EBADF;
         channels.follow(me, call);
         drop(channels);
-        let uses = [Effect::Reads, Effect::Accepts, Effect::Closes, Effect::Duplicates, Effect::Replaces];
+        let uses =
+            [Effect::Reads, Effect::Lists, Effect::Accepts, Effect::Closes, Effect::Duplicates, Effect::Replaces];
         if is_checked && uses.contains(&call.effect) {
             self.touch_descriptor(me, descriptor, call.effect == Effect::Closes && call.result == 0);
         }

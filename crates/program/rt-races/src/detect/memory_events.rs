@@ -4,12 +4,16 @@ use super::Detector;
 use crate::{Content, Pass, access_tool, atomics, hooks};
 use core::ops::Range;
 use relive_happens_before::{Line, Touch, split_lines};
+use relive_rt::state::shared_mappings;
 
 impl Detector {
     /// Handles a range that now holds a new stack or mapping.
     pub(super) fn remapped(&self, me: u32, range: &Range<u64>) {
         self.reset_range(me, range);
         hooks::forget(range);
+        if shared_mappings::is_process_shared(range.start as usize) {
+            self.report_shared_files();
+        }
         atomics::get().inspect(|atomics| atomics.instructions.remapped(range));
         if self.pass == Pass::Identify {
             self.identify.lock().code_changes();

@@ -4,7 +4,8 @@ use super::Detector;
 use crate::{Pass, access_tool};
 use alloc::vec::Vec;
 use relive_happens_before::{Kind, Race, ranges};
-use relive_rt::state::control;
+use relive_rt::state::{control, shared_mappings};
+use relive_sys::linux::maps;
 use relive_trace::races::word::{self, not_translated};
 
 impl Detector {
@@ -12,6 +13,16 @@ impl Detector {
     pub(super) fn report_image(&self, what: u64) {
         if self.pass == Pass::Detect {
             self.found.lock().result_file.append(&[what, u64::from(control::process()), 0]);
+        }
+    }
+
+    /// Reports the files of which the process has writable shared mappings. No race between processes is found there.
+    pub(super) fn report_shared_files(&self) {
+        if self.pass == Pass::Detect && shared_mappings::has_shared_memory() {
+            let mut words = Vec::new();
+            // A replay keeps all such files in one, 4 GiB apart.
+            maps::each_shared(|_, offset| words.extend([word::SHARES, control::process().into(), offset >> 32]));
+            self.found.lock().result_file.append(&words);
         }
     }
 

@@ -263,6 +263,8 @@ pub enum IoTarget {
     Unknown,
     /// Files and their names.
     Names,
+    /// The file whose path is at this address.
+    Path(usize),
     /// Whatever this descriptor refers to.
     Descriptor(u32),
     /// The same for the descriptor of a stream, whose lock protects it.

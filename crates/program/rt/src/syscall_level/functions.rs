@@ -346,6 +346,11 @@ pub(super) fn is_raw_call() -> bool {
     level::program_registers().is_some_and(|context| STATE.lock().symbols.is_raw_call(context.ip))
 }
 
+/// Whether both addresses are in the code of one file.
+pub(crate) fn are_in_one_file(one: u64, other: u64) -> bool {
+    STATE.lock().symbols.are_in_one_file(one, other)
+}
+
 /// The addresses of those functions of glibc that have these `names`. The dynamic loader must have relocated it.
 pub fn of_libc<'a>(names: &BTreeSet<&'a [u8]>) -> Vec<(&'a [u8], u64)> {
     STATE.lock().symbols.of_libc(names)

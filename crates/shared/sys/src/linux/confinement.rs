@@ -66,7 +66,7 @@ unsafe fn call(number: usize, [first, second, third]: [usize; 3]) -> Result<usiz
     usize::try_from(result).map_err(|_| result)
 }
 
-/// Whether the calls of [`enter`] that a container may refuse work, apart from those of Landlock.
+/// Whether `seccomp` and `close_range` work. [`enter`] needs both, and a container may refuse them.
 pub fn has_other_calls() -> bool {
     let last = u32::MAX as usize;
     // SAFETY: the kernel rejects the null pointer, and no descriptor has that number.

@@ -7,8 +7,8 @@ use crate::Bytes::{
 };
 use crate::Call;
 use crate::DescriptorUse::{
-    Accepts, Closes, Controls, CreatesPair, CreatesSocket, Duplicates, LooksUp, ObservesAll, Opens, Polls, Reads,
-    Replaces, Selects,
+    Accepts, Aliases, Closes, Controls, CreatesPair, CreatesSocket, Duplicates, Lists, LooksUp, ObservesAll, Opens,
+    Polls, Reads, Replaces, Selects,
 };
 use crate::Effect::{Exec, Exit, Memory, Processes, Schedule, Signals, Wait};
 use crate::Order::{
@@ -28,9 +28,9 @@ pub(super) const CALLS: [Call; 100] = [
     call("write", PLAIN).blocks(OnDescriptor).orders(ReleasesDescriptor).cancellation_point(),
     call("open", PLAIN).blocks(OnPath).orders(ByOpenFlags(1)).descriptors(Opens(0)).cancellation_point(),
     call("close", PLAIN).orders(ReleasesDescriptor).descriptors(Closes).cancellation_point(),
-    call("stat", Emulate(&[out(1, Fixed(144))])).orders(Observes).descriptors(LooksUp),
+    call("stat", Emulate(&[out(1, Fixed(144))])).orders(Observes).descriptors(LooksUp(0)),
     call("fstat", Emulate(&[out(1, Fixed(144))])).orders(Observes).descriptors(Reads),
-    call("lstat", Emulate(&[out(1, Fixed(144))])).orders(Observes).descriptors(LooksUp),
+    call("lstat", Emulate(&[out(1, Fixed(144))])).orders(Observes).descriptors(LooksUp(0)),
     // The kernel also writes `revents` when a signal ends the wait.
     call("poll", Emulate(&[on(0, Array { count: 1, each: 8 }, SuccessOr(EINTR))]))
         .blocks(Indefinitely).timeout(Milliseconds(2)).orders(Awaits).descriptors(Polls).cancellation_point(),
@@ -50,7 +50,7 @@ pub(super) const CALLS: [Call; 100] = [
         .blocks(OnDescriptor).orders(Acquires).descriptors(Reads).cancellation_point(),
     /* 20 */
     call("writev", PLAIN).blocks(OnDescriptor).orders(ReleasesDescriptor).cancellation_point(),
-    call("access", PLAIN).orders(Observes).descriptors(LooksUp),
+    call("access", PLAIN).orders(Observes).descriptors(LooksUp(0)),
     call("pipe", Emulate(&[out(0, Fixed(8))])).descriptors(CreatesPair(0)),
     call("select", Emulate(&[
         out(1, Descriptors { count: 0 }), out(2, Descriptors { count: 0 }), out(3, Descriptors { count: 0 }),
@@ -124,20 +124,20 @@ pub(super) const CALLS: [Call; 100] = [
     call("fdatasync", PLAIN).blocks(Indefinitely).cancellation_point(),
     call("truncate", PLAIN).orders(Releases),
     call("ftruncate", PLAIN).orders(ReleasesDescriptor),
-    call("getdents", Emulate(&[out(1, Returned)])).orders(Acquires).descriptors(Reads),
+    call("getdents", Emulate(&[out(1, Returned)])).orders(Acquires).descriptors(Lists),
     // The result includes the terminating NUL.
     call("getcwd", Emulate(&[out(0, Returned)])),
     /* 80 */
     call("chdir", PLAIN),
     call("fchdir", PLAIN),
-    call("rename", PLAIN).orders(ChangesNames).descriptors(LooksUp),
-    call("mkdir", PLAIN).orders(ChangesNames).descriptors(LooksUp),
-    call("rmdir", PLAIN).orders(ChangesNames).descriptors(LooksUp),
+    call("rename", PLAIN).orders(ChangesNames).descriptors(Aliases(0, 1)),
+    call("mkdir", PLAIN).orders(ChangesNames).descriptors(LooksUp(0)),
+    call("rmdir", PLAIN).orders(ChangesNames).descriptors(LooksUp(0)),
     call("creat", PLAIN).blocks(OnPath).orders(ChangesNames).descriptors(Opens(0)).cancellation_point(),
-    call("link", PLAIN).orders(ChangesNames).descriptors(LooksUp),
-    call("unlink", PLAIN).orders(ChangesNames).descriptors(LooksUp),
-    call("symlink", PLAIN).orders(ChangesNames).descriptors(LooksUp),
-    call("readlink", Emulate(&[out(1, Returned)])).orders(Observes).descriptors(LooksUp),
+    call("link", PLAIN).orders(ChangesNames).descriptors(Aliases(0, 1)),
+    call("unlink", PLAIN).orders(ChangesNames).descriptors(LooksUp(0)),
+    call("symlink", PLAIN).orders(ChangesNames).descriptors(Aliases(0, 1)),
+    call("readlink", Emulate(&[out(1, Returned)])).orders(Observes).descriptors(LooksUp(0)),
     /* 90 */
     call("chmod", PLAIN),
     call("fchmod", PLAIN),

@@ -53,7 +53,7 @@ pub(super) const CALLS: [Call; 100] = [
     call("rt_sigsuspend", Execute(Signals)).blocks(ForSignal).mask(Direct(0)).cancellation_point(),
     call("sigaltstack", Execute(Signals)).writes(&[out(1, Fixed(24))]),
     call("utime", PLAIN),
-    call("mknod", PLAIN).orders(ChangesNames).descriptors(LooksUp),
+    call("mknod", PLAIN).orders(ChangesNames).descriptors(LooksUp(0)),
     call("uselib", ENOSYS),
     call("personality", PLAIN),
     call("ustat", Emulate(&[out(1, Fixed(32))])),

@@ -7,8 +7,8 @@ use crate::Bytes::{
 };
 use crate::Call;
 use crate::DescriptorUse::{
-    Accepts, AddsToPoller, CreatesOther, CreatesPair, CreatesPoller, CreatesPrivate, LooksUp, ObservesAll, Opens,
-    Polls, Reads, Replaces, Selects, Stats,
+    Accepts, AddsToPoller, Aliases, CreatesOther, CreatesPair, CreatesPoller, CreatesPrivate, Lists, LooksUp,
+    ObservesAll, Opens, Polls, Reads, Replaces, Selects, Stats,
 };
 use crate::Effect::{Exit, Futex, Memory, Signals, ThreadState, Wait};
 use crate::Order::{
@@ -43,7 +43,7 @@ pub(super) const CALLS: [Call; 100] = [
     call("epoll_ctl_old", ENOSYS),
     call("epoll_wait_old", ENOSYS),
     call("remap_file_pages", Execute(Memory)),
-    call("getdents64", Emulate(&[out(1, Returned)])).orders(Acquires).descriptors(Reads),
+    call("getdents64", Emulate(&[out(1, Returned)])).orders(Acquires).descriptors(Lists),
     call("set_tid_address", Execute(ThreadState)),
     // Only the kernel restarts calls this way. A program that makes this call has nothing to restart.
     call("restart_syscall", Refuse(EINTR)),
@@ -98,19 +98,19 @@ pub(super) const CALLS: [Call; 100] = [
     call("inotify_rm_watch", PLAIN),
     call("migrate_pages", PLAIN),
     call("openat", PLAIN).blocks(OnPathAt).orders(ByOpenFlags(2)).descriptors(Opens(1)).cancellation_point(),
-    call("mkdirat", PLAIN).orders(ChangesNames).descriptors(LooksUp),
-    call("mknodat", PLAIN).orders(ChangesNames).descriptors(LooksUp),
+    call("mkdirat", PLAIN).orders(ChangesNames).descriptors(LooksUp(1)),
+    call("mknodat", PLAIN).orders(ChangesNames).descriptors(LooksUp(1)),
     /* 260 */
     call("fchownat", PLAIN),
     call("futimesat", PLAIN),
     call("newfstatat", Emulate(&[out(2, Fixed(144))])).orders(Observes).descriptors(Stats),
-    call("unlinkat", PLAIN).orders(ChangesNames).descriptors(LooksUp),
-    call("renameat", PLAIN).orders(ChangesNames).descriptors(LooksUp),
-    call("linkat", PLAIN).orders(ChangesNames).descriptors(LooksUp),
-    call("symlinkat", PLAIN).orders(ChangesNames).descriptors(LooksUp),
-    call("readlinkat", Emulate(&[out(2, Returned)])).orders(Observes).descriptors(LooksUp),
+    call("unlinkat", PLAIN).orders(ChangesNames).descriptors(LooksUp(1)),
+    call("renameat", PLAIN).orders(ChangesNames).descriptors(Aliases(1, 3)),
+    call("linkat", PLAIN).orders(ChangesNames).descriptors(Aliases(1, 3)),
+    call("symlinkat", PLAIN).orders(ChangesNames).descriptors(Aliases(0, 2)),
+    call("readlinkat", Emulate(&[out(2, Returned)])).orders(Observes).descriptors(LooksUp(1)),
     call("fchmodat", PLAIN),
-    call("faccessat", PLAIN).orders(Observes).descriptors(LooksUp),
+    call("faccessat", PLAIN).orders(Observes).descriptors(LooksUp(1)),
     /* 270 */
     call("pselect6", Emulate(&[
         out(1, Descriptors { count: 0 }), out(2, Descriptors { count: 0 }), out(3, Descriptors { count: 0 }),

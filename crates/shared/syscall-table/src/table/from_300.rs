@@ -4,7 +4,7 @@ use super::{E2BIG, ENOSYS, EOVERFLOW, EPERM, PLAIN, call, on, out};
 use crate::Blocking::{Indefinitely, OnDescriptor};
 use crate::Bytes::{Buffers, Counted, Fixed, Flagged, Handle, Result as Returned, Whole};
 use crate::Call;
-use crate::DescriptorUse::{CreatesOther, LooksUp, ObservesAll, Reads, Stats};
+use crate::DescriptorUse::{Aliases, CreatesPrivate, ObservesAll, Reads, Stats};
 use crate::Effect::{Exec, Memory, Schedule};
 use crate::Order::{Acquires, ChangesNames, Exchanges, Observes, ReleasesDescriptor};
 use crate::Request::Prlimit;
@@ -41,10 +41,10 @@ pub(super) const CALLS: [Call; 35] = [
     call("sched_setattr", Emulate(&[on(1, Fixed(4), Error(E2BIG))])),
     // Newer kernels zero the rest of the buffer.
     call("sched_getattr", Emulate(&[out(1, Whole { length: 2 })])),
-    call("renameat2", PLAIN).orders(ChangesNames).descriptors(LooksUp),
+    call("renameat2", PLAIN).orders(ChangesNames).descriptors(Aliases(1, 3)),
     call("seccomp", Filter),
     call("getrandom", Emulate(&[out(0, Returned)])),
-    call("memfd_create", PLAIN).descriptors(CreatesOther),
+    call("memfd_create", PLAIN).descriptors(CreatesPrivate),
     /* 320 */
     call("kexec_file_load", EPERM),
     call("bpf", EPERM),

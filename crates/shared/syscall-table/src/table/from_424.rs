@@ -37,7 +37,7 @@ pub(super) const CALLS: &[Call] = &[
     call("close_range", PLAIN).orders(Releases).descriptors(ClosesRange),
     call("openat2", PLAIN).blocks(OnPathAt).orders(ChangesNames).descriptors(Opens(1)).cancellation_point(),
     call("pidfd_getfd", PLAIN).descriptors(CreatesOther),
-    call("faccessat2", PLAIN).orders(Observes).descriptors(LooksUp),
+    call("faccessat2", PLAIN).orders(Observes).descriptors(LooksUp(1)),
     /* 440 */
     // This call could discard pages of the calling process itself.
     call("process_madvise", ENOSYS),

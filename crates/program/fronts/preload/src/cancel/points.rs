@@ -107,7 +107,10 @@ pub(crate) unsafe fn before(frame: *mut Frame, real: &Real, info: &CancelPointIn
                 (*frame).args[2] as u32 as usize,
             ));
         }
-        let carries = info.call.opens.map_or(info.call.io_sync, |flags| IoSync::of_opening((*frame).args[flags]));
+        let carries = info
+            .call
+            .opens
+            .map_or(info.call.io_sync, |flags| IoSync::of_opening((*frame).args[flags - 1], (*frame).args[flags]));
         let carries = if info.call.has_descriptor { carries.on_descriptor((*frame).args[0]) } else { carries };
         // This may take an event, so it must precede `enter`, whose call count is relative to the last event.
         carries.before((*frame).pc);

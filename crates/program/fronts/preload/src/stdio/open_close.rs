@@ -33,7 +33,7 @@ fn flags_of(mode: &CStr) -> u32 {
 pub(super) fn opens(call: &mut Operating, by_name: bool) -> usize {
     let how = call.frame.args[1] as *const u8;
     // SAFETY: the program's second argument is the mode string.
-    let of_stream = by_name.then(|| unsafe { IoSync::of_stream(how) });
+    let of_stream = by_name.then(|| unsafe { IoSync::of_stream(call.frame.args[0], how) });
     let io_sync = of_stream.unwrap_or(IoSync::NOTHING);
     if call.state == START {
         call.state = RUNNING;

@@ -44,6 +44,8 @@ pub(super) enum Success {
     NotMinusOne,
     /// The result is a non-negative `int`.
     NotNegative,
+    /// The result is an `int` above 0.
+    Positive,
     /// The result is the `int` 0.
     Zero,
 }
@@ -110,6 +112,8 @@ pub(super) enum Effect {
     Search,
     /// Searches for the third argument, whose length is the fourth, like `memmem`.
     SearchWithin,
+    /// Writes this many bytes of the static object that it returns.
+    WriteResult(u64),
     /// Reads `environ`, which stands for the whole environment.
     ReadEnvironment,
     /// The accesses of `strsep`.
@@ -155,6 +159,7 @@ impl<M: Memory> ReturnedCall<'_, M> {
             Success::NotNull => self.call.result != 0,
             Success::NotMinusOne => self.call.result != u64::MAX,
             Success::NotNegative => self.int_result() >= 0,
+            Success::Positive => self.int_result() > 0,
             Success::Zero => self.call.result as u32 == 0,
         }
     }
@@ -171,6 +176,10 @@ impl<M: Memory> ReturnedCall<'_, M> {
             Effect::Search => self.search(),
             Effect::SearchWithin => {
                 self.search_within();
+                Some(())
+            }
+            Effect::WriteResult(bytes) => {
+                self.bytes(self.call.result, bytes, Kind::Write);
                 Some(())
             }
             Effect::ReadEnvironment => {

@@ -7,14 +7,14 @@
 
 use super::shapes::Effect::{
     self, AllocateString, Append, Compare, CompareWithin, Extend, Format, GetDelimited, Read, Scan, Search,
-    SearchWithin, Strsep, Strtok, Write,
+    SearchWithin, Strsep, Strtok, Write, WriteResult,
 };
 use super::shapes::Extent::{
     Bytes, C23Number, EndOfNumber, Fraction, Hit, HitFromEnd, HitUpTo, Number, Result, ResultUpTo, Text, TextWithin,
     Whole, WholeUpTo,
 };
 use super::shapes::FormatArguments::{List, Passed};
-use super::shapes::Success::{self, Anything, NotMinusOne, NotNegative, NotNull, Zero};
+use super::shapes::Success::{self, Anything, NotMinusOne, NotNegative, NotNull, Positive, Zero};
 use core::ffi::CStr;
 
 /// A group of functions with the same memory effects.
@@ -78,6 +78,8 @@ pub(super) const ROWS: &[Row] = &[
     row(&[c"memrchr"], 3, &[Read(0, HitFromEnd(2))]),
     row(&[c"strspn", c"strcspn"], 2, &[Read(0, Result), Read(1, Whole)]),
     row(&[c"strpbrk"], 2, &[Read(0, Hit), Read(1, Whole)]),
+    row(&[c"wcsspn", c"wcscspn"], 2, &[Read(0, Result), Read(1, Whole)]).wide(),
+    row(&[c"wcspbrk"], 2, &[Read(0, Hit), Read(1, Whole)]).wide(),
     row(&[c"wcslen"], 1, &[Read(0, Result)]).wide(),
     row(&[c"wcsnlen"], 2, &[Read(0, ResultUpTo(1))]).wide(),
     row(&[c"wcschr", c"wcschrnul"], 1, &[Read(0, Hit)]).wide(),
@@ -206,6 +208,21 @@ pub(super) const ROWS: &[Row] = &[
     row(&[c"gmtime_r", c"__gmtime_r", c"localtime_r"], 2, &[Read(0, Bytes(8)), Write(1, Bytes(36))])
         .only_if(NotNull)
         .by_interceptors(),
+    row(&[c"gmtime", c"localtime"], 1, &[Read(0, Bytes(8)), WriteResult(36)]).only_if(NotNull).by_interceptors(),
+    row(&[c"asctime"], 1, &[Read(0, Bytes(28)), WriteResult(26)]).only_if(NotNull).by_interceptors(),
+    row(&[c"ctime"], 1, &[Read(0, Bytes(8)), WriteResult(26)]).only_if(NotNull).by_interceptors(),
+    row(&[c"getpwnam"], 1, &[Read(0, Whole), WriteResult(48)]).only_if(NotNull).by_interceptors(),
+    row(&[c"getpwuid", c"getpwent"], 0, &[WriteResult(48)]).by_interceptors(),
+    row(&[c"getgrnam", c"gethostbyname", c"gethostbyname2", c"getservbyname"], 1, &[Read(0, Whole), WriteResult(32)])
+        .only_if(NotNull)
+        .by_interceptors(),
+    row(&[c"getgrgid", c"getgrent", c"gethostbyaddr", c"getservbyport"], 0, &[WriteResult(32)]).by_interceptors(),
+    row(&[c"inet_aton"], 2, &[Read(0, Bytes(1)), Write(1, Bytes(4))]).only_if(Positive),
+    row(&[c"inet_pton"], 3, &[Read(1, Whole), Write(2, Bytes(4))]).only_if(Positive),
+    row(&[c"inet_ntop"], 3, &[Read(1, Bytes(4)), Write(2, Whole)]).only_if(NotNull),
+    row(&[c"fnmatch"], 2, &[Read(0, Whole), Read(1, Whole)]),
+    row(&[c"random_r"], 2, &[Write(0, Bytes(16)), Write(1, Bytes(4))]).only_if(Zero),
+    row(&[c"drand48_r", c"lrand48_r"], 2, &[Write(0, Bytes(6)), Write(1, Bytes(8))]).only_if(Zero),
     row(&[c"mktime", c"timelocal", c"timegm"], 1, &[Write(0, Bytes(36))]).only_if(NotMinusOne).by_interceptors(),
     row(&[c"rand_r"], 1, &[Write(0, Bytes(4))]).by_interceptors(),
     // Synchronisation objects, whose uses read their first byte (`objects.rs`).

@@ -86,7 +86,9 @@ impl IoSync {
     pub fn of(number: usize, arguments: &[usize; 6]) -> Self {
         let order = relive_syscall_table::row(number).order;
         match order {
-            Some(Order::ByOpenFlags(flags)) => Self::of_opening(arguments[usize::from(flags)]),
+            Some(Order::ByOpenFlags(flags)) => {
+                Self::of_opening(arguments[usize::from(flags) - 1], arguments[usize::from(flags)])
+            }
             Some(Order::ByFcntlCommand) if !locks_file(arguments[1]) => Self::NOTHING,
             Some(Order::ByIoctlRequest) if arguments[1] as u32 != FIONREAD => Self::NOTHING,
             _ if Self::has_descriptor(order) => Self::of_order(order).on_descriptor(arguments[0]),
@@ -126,11 +128,15 @@ impl IoSync {
         Self { target: IoTarget::Descriptor(descriptor as u32), ..self }
     }
 
-    /// How opening a file with these flags synchronises. Even a read-only open acquires: the file may be a FIFO, which
+    /// How opening the file at `path` with these flags synchronises. Even a read-only open acquires: the file may be a FIFO, which
     /// blocks.
-    pub const fn of_opening(flags: usize) -> Self {
+    pub const fn of_opening(path: usize, flags: usize) -> Self {
         const O_CREAT: usize = 0o100;
-        if flags & (O_ACCMODE | O_CREAT | O_TRUNC) == 0 { Self::OBSERVES } else { Self::MODIFIES_AND_OBSERVES }
+        if flags & (O_ACCMODE | O_CREAT | O_TRUNC) == 0 { Self::OBSERVES } else { Self::modifies(path) }
+    }
+
+    const fn modifies(path: usize) -> Self {
+        Self { target: IoTarget::Path(path), ..Self::MODIFIES_AND_OBSERVES }
     }
 
     /// Whether the call synchronises at all.
@@ -160,14 +166,14 @@ impl IoSync {
         }
     }
 
-    /// How `fopen` with this mode synchronises.
+    /// How `fopen` of `path` with this mode synchronises.
     ///
     /// # Safety
     /// `mode` must be a NUL-terminated string.
-    pub unsafe fn of_stream(mode: *const u8) -> Self {
+    pub unsafe fn of_stream(path: usize, mode: *const u8) -> Self {
         // SAFETY: guaranteed by the caller; the second byte is read only if the first is not NUL.
         let (first, second) = unsafe { (*mode, if *mode == 0 { 0 } else { *mode.add(1) }) };
-        if first == b'r' && second != b'+' { Self::OBSERVES } else { Self::MODIFIES_AND_OBSERVES }
+        if first == b'r' && second != b'+' { Self::OBSERVES } else { Self::modifies(path) }
     }
 
     /// Does all the ordering before a call with these arguments, made at `pc`.
@@ -394,6 +400,6 @@ mod tests {
             [false, true, true, true, true]
         );
         assert_eq!(of(OPENAT, [0, 0, 0o2_000_000]), IoSync::OBSERVES);
-        assert_eq!(of(OPENAT, [0, 0, 0o301]), IoSync::MODIFIES_AND_OBSERVES);
+        assert_eq!(of(OPENAT, [0, 8, 0o301]), IoSync::modifies(8));
     }
 }

@@ -207,6 +207,11 @@ impl Symbols {
         self.mappings.iter().find(|mapping| mapping.range.contains(&address))
     }
 
+    pub(super) fn are_in_one_file(&mut self, one: u64, other: u64) -> bool {
+        self.update();
+        self.mapping(one).is_some_and(|mapping| mapping.range.contains(&other))
+    }
+
     pub(super) fn is_code(&self, address: u64) -> bool {
         self.mapping(address).is_some()
     }

@@ -2,9 +2,10 @@
 //!
 //! A stop at each of these calls would make a program that allocates much ten times slower. So code before `free`
 //! compares the address with the block's bounds. Code before `malloc` saves the size, and code before each return from
-//! the runtime, which implements `malloc`, compares the address with the result.
+//! the file that implements `malloc` compares the address with the result.
 
-use crate::state::control;
+use crate::state::{control, level};
+use crate::upcalls::functions;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use relive_dbi::{CleanCall, Condition, Flow, Gpr, Inserter, Operand, Progress, Site, read_own_memory, tool_word};
 use relive_sys::abi::tls;
@@ -49,6 +50,15 @@ pub(super) fn skips(block: &core::ops::Range<u64>) -> bool {
     ADDRESS.load(Relaxed) == 0 && !block.contains(&MALLOC.load(Relaxed))
 }
 
+/// Whether `malloc` may return from the code at `ip`. Below the syscall level the runtime implements it.
+fn is_of_malloc(ip: u64) -> bool {
+    if level::is_syscall_level() {
+        functions::are_in_one_file(ip, MALLOC.load(Relaxed))
+    } else {
+        is_own_code(ip as usize)
+    }
+}
+
 pub(super) fn instrument(site: &Site<'_>, insert: &mut Inserter<'_, '_>) {
     // This is needed even without an address, because a scan may start while a thread waits inside `malloc`.
     if site.ip() == MALLOC.load(Relaxed) {
@@ -62,7 +72,7 @@ pub(super) fn instrument(site: &Site<'_>, insert: &mut Inserter<'_, '_>) {
         // glibc has the size of a block just before it. For relive's own heap the clean call looks it up.
         let is_own = relive_heap::owns(ADDRESS.load(Relaxed) as *const u8);
         check(insert, Gpr::RDI, (!is_own).then_some(Operand::at(Gpr::RDI, -8)));
-    } else if ADDRESS.load(Relaxed) != 0 && matches!(site.flow(), Flow::Return(_)) && is_own_code(site.ip() as usize) {
+    } else if ADDRESS.load(Relaxed) != 0 && matches!(site.flow(), Flow::Return(_)) && is_of_malloc(site.ip()) {
         check(insert, Gpr::RAX, Some(tool_word(SIZE)));
     }
 }
@@ -117,7 +127,7 @@ pub(super) fn clean_call(call: &mut CleanCall<'_>) -> bool {
         return contains(block, ADDRESS.load(Relaxed)) && call.stop_before_instruction();
     }
     let [result, stack] = [Gpr::RAX, Gpr::RSP].map(|it| call.context().general[usize::from(it.number())]);
-    // SAFETY: the thread is at a return in the runtime, so its stack has a return address.
+    // SAFETY: the thread is at a return, so its stack has a return address.
     let caller = unsafe { (stack as *const u64).read() };
     // The calls that the runtime makes on its own stack have no moment.
     if caller == call.memory().word(CALLER) && tls::get::<{ tls::OUTER }>() == 0 {
