@@ -18,6 +18,22 @@
 #include <semaphore.h>
 #include <sys/stat.h>
 
+// The cases that run with musl use none of these extensions of glibc.
+#ifndef __GLIBC__
+static inline int lacking(int first, ...)
+{
+    exit(first);
+}
+#define pthread_clockjoin_np(...) lacking(98, __VA_ARGS__)
+#define pthread_cond_clockwait(...) lacking(98, __VA_ARGS__)
+#define pthread_mutex_clocklock(...) lacking(98, __VA_ARGS__)
+#define pthread_rwlock_clockrdlock(...) lacking(98, __VA_ARGS__)
+#define pthread_rwlock_clockwrlock(...) lacking(98, __VA_ARGS__)
+#define sem_clockwait(...) lacking(98, __VA_ARGS__)
+#define PTHREAD_MUTEX_ADAPTIVE_NP PTHREAD_MUTEX_NORMAL
+#define mallopt(option, value) abs(value)
+#endif
+
 typedef void *(*work)(void *);
 
 struct twins {

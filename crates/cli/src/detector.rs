@@ -258,15 +258,10 @@ pub(crate) fn race_breakpoints(folder: &Path, name: &str, settings: &Settings<'_
     if !settings.quiet {
         message::say(format_args!("going to race {}: replaying once more to locate its accesses", race.number));
     }
-    let met = match stops::locate(Replayer::open(folder, &embedded::runtime()?, settings.allow)?, &known, race) {
-        Err(RaceStopError::Interrupted(signal)) => return Ok(Err(exit::of_signal(signal))),
-        met => met?,
-    };
-    let recording = Recording::open(folder)?;
-    if recording.process_of(met.stops[0].thread as u32 - 1).is_some_and(|it| recording.is_at_syscall_level(it.index)) {
-        bail!("{}: --at-race does not work at the syscall level; record with --level serial", folder.display());
+    match stops::locate(Replayer::open(folder, &embedded::runtime()?, settings.allow)?, &known, race) {
+        Err(RaceStopError::Interrupted(signal)) => Ok(Err(exit::of_signal(signal))),
+        met => Ok(Ok(met?)),
     }
-    Ok(Ok(met))
 }
 
 /// Runs all passes of the race detector, with a progress bar on a terminal.

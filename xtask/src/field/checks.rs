@@ -197,8 +197,11 @@ fn sorted_lines(ended: &Ended) -> Vec<&[u8]> {
 
 fn judge_analysis(ended: &Ended) -> Verdict {
     let says = |words| String::from_utf8_lossy(&ended.stdout).contains(words);
-    if ended.status == Some(125) && ["written in Go", "dynamically against glibc"].into_iter().any(says) {
-        return Err(Fault { kind: "refused", detail: "the detector cannot analyse Go and static programs".to_owned() });
+    if ended.status == Some(125) && ["written in Go", "no symbols of libc"].into_iter().any(says) {
+        return Err(Fault {
+            kind: "refused",
+            detail: "the detector cannot analyse Go and stripped static programs".to_owned(),
+        });
     }
     match ended.status {
         Some(0) => Ok(format!("none, {:.1} s", ended.times.wall)),

@@ -182,12 +182,8 @@ pub(super) fn run(options: &HuntArgs) -> Result<u8> {
     if options.max_stall.is_zero() && options.vary.iter().any(|word| word == "clock") {
         bail!("hunt: --vary clock ends a day during a stall; leave out --max-stall 0");
     }
-    let is_unseen = program.lacks_glibc().is_some() || program.obstacle_to_environment(false).is_some();
-    if options.races && is_unseen {
-        bail!(
-            "hunt in {}: the race detector cannot analyse static, musl and Go programs; leave out --races",
-            program.path.display()
-        );
+    if options.races && program.obstacle_to_environment(false).is_some() {
+        bail!("hunt in {}: the race detector cannot analyse Go programs; leave out --races", program.path.display());
     }
     // An error in a suppressions file must not pass for an analysis without races.
     detector::report_options(&options.detector_settings())?;

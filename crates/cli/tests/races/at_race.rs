@@ -161,9 +161,13 @@ fn gdb_output_at_both_accesses(sandbox: &Sandbox, source: &str, commands: &[&str
 
 /// The same with further `flags` for `relive replay`.
 fn gdb_output_with_flags(sandbox: &Sandbox, source: &str, flags: &[&str], commands: &[&str]) -> [String; 2] {
+    gdb_output_at_level(sandbox, source, "--level=sync", flags, commands)
+}
+
+fn gdb_output_at_level(sandbox: &Sandbox, source: &str, level: &str, flags: &[&str], commands: &[&str]) -> [String; 2] {
     needs::GDB.require();
     sandbox.build("program", source);
-    sandbox.relive(["record", "-q", "--level=sync", "--", "./program"]);
+    sandbox.relive(["record", "-q", level, "--", "./program"]);
     let found = sandbox.relive(["races", "-q"]);
     assert_eq!(found.status, Some(66), "{found:?}");
     let mut arguments = vec!["replay", "--gdb", "--gdb-batch", "--at-race", "1"];
@@ -200,6 +204,20 @@ fn gdb_stops_in_the_loop_iteration_that_races() {
     }
     let listed = |said: &str| said.lines().filter(|line| line.contains("    Thread ")).count();
     assert!(listed(&stops[0]) >= 2, "gdb must list all threads: {}", stops[0]);
+}
+
+/// The trace has no event for a lock, so the hits must not be counted from one.
+#[test(full)]
+fn gdb_stops_in_that_iteration_at_the_syscall_level() {
+    let locks = "static pthread_mutex_t own_locks[2]; pthread_mutex_t *lock = &own_locks[own == cells[0]];
+        pthread_mutex_lock(lock); pthread_mutex_unlock(lock); *cell += 1;";
+    let source = ROUND.replace("*cell += 1;", locks);
+    for said in gdb_output_at_level(&Sandbox::new(), &source, "--level=syscall", &[], &["print round"]) {
+        assert_contains(&said, " = 57\n");
+    }
+    let both = gdb_output_at_level(&Sandbox::new(), FREED, "--level=syscall", &[], &["bt", "info locals"]).concat();
+    assert_contains(&both, "n = 7");
+    assert_contains(&both, "other (argument=");
 }
 
 /// Checks that gdb stops both threads of [`LONG`] in their racing iterations, without counting breakpoint hits itself.

@@ -5,12 +5,26 @@
 
 use crate::judge;
 use crate::table::{Case, Table};
+use relive_testing::needs;
 use relive_testing::runner::{Test, Tier, skip};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
 /// A program with more cases than this has one for each of many like functions, and the further ones rotate.
 const ALL_CASES_UP_TO: usize = 12;
+/// The programs that are also linked statically, and against musl.
+const PORTABLE: [&str; 10] = [
+    "barrier.c",
+    "condition.c",
+    "heap.c",
+    "mutex.c",
+    "neighbours.c",
+    "once.c",
+    "rwlock.c",
+    "semaphore.c",
+    "stack.c",
+    "thread.c",
+];
 
 /// One test for each run of each case. The further runs of a case are variants with the same races, and rotate. The quick
 /// tier has the first run of every second program.
@@ -53,6 +67,31 @@ pub(crate) fn tests() -> Vec<Test> {
                     known(&name, judge::check(case, run, flags))
                 }));
             }
+        }
+    }
+    tests.extend(with_other_libcs());
+    tests
+}
+
+/// One test for the first run of each case of [`PORTABLE`], in each way of linking that needs the syscall level.
+fn with_other_libcs() -> Vec<Test> {
+    let ways: [(_, _, &[_]); 3] =
+        [("static", "gcc", &["-static"]), ("musl", "musl-gcc", &[]), ("static_musl", "musl-gcc", &["-static"])];
+    let mut tests = Vec::new();
+    for (way, compiler, flags) in ways {
+        let mut seen = BTreeSet::new();
+        for case in Table::of_guests().cases.iter().filter(|case| PORTABLE.contains(&&*case.guest)) {
+            let (run, name) = (&case.runs[0], case.name(&case.runs[0]));
+            // musl unmaps the freed block, so the program crashes.
+            if compiler == "musl-gcc" && name == "heap::late" {
+                continue;
+            }
+            let tier = if seen.insert((&case.guest, case.pairs.is_empty())) { Tier::Full } else { Tier::Matrix };
+            tests.push(Test::new(format!("{way}_cases::{name}"), tier, move || {
+                needs::program(compiler).require();
+                let program = case.program_with(Some(compiler), flags)?;
+                known(&name, judge::check_program(case, &program, run, &["--level=syscall"]))
+            }));
         }
     }
     tests

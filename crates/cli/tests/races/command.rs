@@ -4,6 +4,7 @@
 //! `crates/cli/tests/races/cases.rs` checks which races are found.
 
 mod files;
+mod gaps;
 mod programs;
 mod restricted;
 

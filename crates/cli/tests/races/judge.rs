@@ -2,6 +2,7 @@
 
 use crate::report::{Access, AccessKind, Certainty, Frame, Race, RaceKind, Report};
 use crate::table::{self, Case, Class, Kind, Pair, SourceLine};
+use relive_testing::harness::build::Program;
 use relive_testing::harness::{Recording, Settings, relive, run};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -14,7 +15,16 @@ const UNDECIDED: i32 = 125;
 
 /// Records the program of `case` with `arguments` and these `flags` of `record`, and checks its race report.
 pub(crate) fn check(case: &Case, arguments: &str, flags: &'static [&'static str]) -> Result<(), String> {
-    let program = case.program()?;
+    check_program(case, &case.program()?, arguments, flags)
+}
+
+/// The same for another build of its `program`.
+pub(crate) fn check_program(
+    case: &Case,
+    program: &Program,
+    arguments: &str,
+    flags: &'static [&'static str],
+) -> Result<(), String> {
     let settings = Settings { environment: true, flags, ..Settings::default() };
     let words: Vec<&str> = arguments.split(' ').collect();
     let recording = program.record(&words, &settings);
@@ -32,11 +42,13 @@ fn judge(case: &Case, recording: &Recording, settings: &Settings) -> Result<(), 
     let mut command = relive();
     command.args(["races", "--format", "json"]).arg(recording.trace());
     let ended = run::run(command, &run::Limits { timeout: settings.timeout, stop: None });
-    let is_undecided = ended.status == Some(UNDECIDED) && ended.text().contains(r#""verdict": "undecided""#);
-    if ended.status != Some(CLEAN) && ended.status != Some(RACES) && !is_undecided {
-        return Err(format!("relive races: {}\n{}", ended.status_text(), ended.stderr_tail()));
-    }
     let is_whole = case.whole_at_syscall_level && settings.flags.contains(&"--level=syscall");
+    let says =
+        |verdict| ended.status == Some(UNDECIDED) && ended.text().contains(&format!(r#""verdict": "{verdict}""#));
+    let is_incomplete = case.partial && !is_whole && case.pairs.is_empty() && says("incomplete");
+    if ended.status != Some(CLEAN) && ended.status != Some(RACES) && !says("undecided") && !is_incomplete {
+        return Err(format!("relive races: {}\n{}{}", ended.status_text(), ended.text(), ended.stderr_tail()));
+    }
     let may_be_partial = case.may_diverge || case.partial && !is_whole;
     let report = Report::parse(&ended.stdout, may_be_partial).map_err(|cause| format!("{cause}\n{}", ended.text()))?;
     compare(case, &report)?;
@@ -54,7 +66,7 @@ fn judge(case: &Case, recording: &Recording, settings: &Settings) -> Result<(), 
         Some(CLEAN) if !report.races.is_empty() => {
             Err("races were found, and the exit status says that none were".to_owned())
         }
-        Some(UNDECIDED) if sure || report.races.is_empty() => Err("nothing is undecided".to_owned()),
+        Some(UNDECIDED) if sure || report.races.is_empty() && !is_incomplete => Err("nothing is undecided".to_owned()),
         Some(RACES) if report.races.is_empty() => Err("the exit status indicates races, but none is listed".to_owned()),
         _ => Ok(()),
     }

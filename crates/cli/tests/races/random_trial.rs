@@ -107,7 +107,13 @@ pub(crate) fn check_seed(interpreter: &Program, seed: u64) -> Result<(), String>
 
 /// Records the program `text`, runs `relive races`, and compares the report with the oracle's result for the same run.
 fn check(interpreter: &Program, text: &str) -> Result<(), String> {
-    let recording = interpreter.record(&[text], &settings());
+    check_with(interpreter, text, &[])?;
+    check_with(interpreter, text, &["--level=syscall"]).map_err(|cause| format!("at the syscall level: {cause}"))
+}
+
+/// The same with these `flags` of `record`.
+fn check_with(interpreter: &Program, text: &str, flags: &'static [&'static str]) -> Result<(), String> {
+    let recording = interpreter.record(&[text], &Settings { flags, ..settings() });
     if recording.ended.status != Some(0) {
         return Err(format!("recorded run: {}\n{}", recording.ended.status_text(), recording.ended.stderr));
     }

@@ -263,6 +263,11 @@ impl Case {
 
     /// Builds the program, unless it is already built.
     pub(crate) fn program(&self) -> Result<Program, String> {
+        self.program_with(self.compiler.as_deref(), &[])
+    }
+
+    /// The same with another C compiler, and more flags.
+    pub(crate) fn program_with(&self, compiler: Option<&str>, more: &[&str]) -> Result<Program, String> {
         if read(&self.guest).contains("<valgrind/helgrind.h>") {
             needs::HELGRIND_HEADER.require();
         }
@@ -273,13 +278,14 @@ impl Case {
         let mut header = DefaultHasher::new();
         read("twins.h").hash(&mut header);
         let flags = [format!("-DTWINS={}", header.finish()), "-lm".to_owned()];
-        let flags: Vec<&String> = flags.iter().chain(&self.flags).collect();
+        let flags: Vec<&str> =
+            flags.iter().chain(&self.flags).map(String::as_str).chain(more.iter().copied()).collect();
         let entry = format!(
             "name = \"races_{stem}\"\nsource = \"races/{}\"\nplugins = {plugins:?}\nprograms = {programs:?}\nflags = {flags:?}\nargs = []",
             self.guest,
         );
         let guest: Guest = toml::from_str(&entry).map_err(|error| error.to_string())?;
-        Guest { compiler: self.compiler.clone(), ..guest }.program()
+        Guest { compiler: compiler.map(str::to_owned), ..guest }.program()
     }
 
     fn sources(&self) -> impl Iterator<Item = &str> {

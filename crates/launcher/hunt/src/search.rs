@@ -294,8 +294,8 @@ impl Hunt<'_> {
 fn may_give_hints(job: &Job) -> bool {
     let trace = job.files.trace();
     let Ok(recording) = Recording::open(&trace) else { return false };
-    let has_threads =
-        |it: &relive_trace::recording::Process| it.threads.len() > 1 && !recording.is_at_syscall_level(it.index);
-    recording.processes().any(has_threads)
-        && binaries(&trace, &recording).iter().all(|(path, _)| VirtualMachine::language_of(path).is_none())
+    let binaries = binaries(&trace, &recording);
+    let has_go = binaries.iter().any(|(path, _)| relive_processes::program::is_go_program(path));
+    recording.processes().any(|it| it.threads.len() > 1 && !(has_go && recording.is_at_syscall_level(it.index)))
+        && binaries.iter().all(|(path, _)| VirtualMachine::language_of(path).is_none())
 }

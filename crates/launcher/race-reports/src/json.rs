@@ -86,7 +86,7 @@ impl<'a> RaceJson<'a> {
             bytes_in_all: race.bytes_in_all(),
             object: ObjectJson::new(report, race),
             count: race.count,
-            other_lines: &race.other_lines,
+            other_lines: race.other_locations(),
             hint: race.hint(),
             accesses: race.accesses.iter().map(|access| AccessJson::new(report, race, access)).collect(),
             suppressed: race.suppressed.as_deref(),

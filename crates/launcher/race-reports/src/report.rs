@@ -172,8 +172,8 @@ pub struct Race {
     pub accesses: [Access; 2],
     /// Whether both accesses are plain writes, in this race or in one that was merged into it.
     pub has_two_writes: bool,
-    /// For a variable of an OpenMP region: the other source lines at which it races, as `file.c:31`.
-    pub other_lines: BTreeSet<String>,
+    /// For a variable of an OpenMP region: the other source lines at which it races, with their files.
+    pub other_lines: BTreeSet<(String, u32)>,
     /// The text of the rule that hides the race.
     pub suppressed: Option<String>,
     /// A suggested rule that would hide it.

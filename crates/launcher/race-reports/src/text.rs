@@ -119,8 +119,7 @@ impl Report {
         page.hanging(2, 4, Paint::Plain, &format!("{}{times}", words::certainty(race)))?;
         object::write(page, self, race)?;
         if !race.other_lines.is_empty() {
-            let lines: Vec<&str> = race.other_lines.iter().map(String::as_str).collect();
-            page.hanging(2, 4, Paint::Plain, &format!("it also races at {}", lines.join(", ")))?;
+            page.hanging(2, 4, Paint::Plain, &format!("it also races at {}", race.other_locations().join(", ")))?;
         }
         if let Some(hint) = race.hint() {
             page.hanging(2, 4, Paint::Plain, &format!("hint: {hint}"))?;

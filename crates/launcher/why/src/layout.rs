@@ -24,6 +24,8 @@ pub(crate) struct Layout {
     language: Option<Language>,
     /// The addresses of [`HEAP_FUNCTIONS`], if the process has glibc.
     pub(crate) heap_functions: Option<[u64; HEAP_FUNCTIONS.len()]>,
+    /// The code of libc, if the replay steps through its allocator, as at the syscall level.
+    stepped_libc: Vec<Range<u64>>,
     /// Its blocks have glibc's headers. Those of relive's own heap have none.
     pub(crate) has_heap_headers: bool,
 }
@@ -35,8 +37,19 @@ impl Layout {
         let manifest = &replayer.recording().manifest;
         let has_heap_headers = !manifest.quirks().uses_own_heap && manifest.mpi.is_none();
         let unwinder = Unwinder::new(code.clone());
-        let mut layout = Self { mappings, language, unwinder, code, heap_functions: None, has_heap_headers };
+        let mut layout = Self {
+            mappings,
+            language,
+            unwinder,
+            code,
+            heap_functions: None,
+            stepped_libc: Vec::new(),
+            has_heap_headers,
+        };
         layout.heap_functions = layout.find_heap_functions();
+        if replayer.recording().first_at_syscall_level().is_some() {
+            layout.stepped_libc = layout.find_libc().unwrap_or_default();
+        }
         layout
     }
 
@@ -91,6 +104,23 @@ impl Layout {
         all.iter().find(|(name, _)| name == OF_GLIBC)?;
         let address = |wanted| all.iter().find(|(name, _)| name == wanted).map(|&(_, address)| address);
         HEAP_FUNCTIONS.iter().map(|known| address(known.1)).collect::<Option<Vec<_>>>()?.try_into().ok()
+    }
+
+    fn find_libc(&self) -> Option<Vec<Range<u64>>> {
+        let malloc = self.heap_functions?[0];
+        // A linker places a static libc last, and `__libc_start_main` first in it. Only its cold code stands before.
+        let start = self.functions(malloc, |name| name == "__libc_start_main").first()?.1;
+        let code = self.mapping(malloc)?.range.clone();
+        if self.is_in_library(malloc) {
+            return Some(vec![code]);
+        }
+        let cold = self.functions(malloc, |name| name == "abort" || name.starts_with("__libc_message"));
+        let cold = cold.into_iter().filter_map(|(_, address)| self.function(address));
+        Some(cold.chain(std::iter::once(start..code.end)).collect())
+    }
+
+    pub(crate) fn is_in_stepped_libc(&self, address: u64) -> bool {
+        self.stepped_libc.iter().any(|code| code.contains(&address))
     }
 
     /// The mangled names and the addresses of the wanted symbols in the module around `address`.

@@ -252,7 +252,7 @@ impl<'a> Past<'a> {
             }
             self.written_by = hit.stop.at;
             let Some(store) = self.step_before(hit.stop.thread, hit.stop.at)? else { return Ok(Writer::Unknown) };
-            if self.layout.heap_function(store.at.ip).is_some() {
+            if let Some(store) = self.allocator_call(&store)? {
                 // The allocator keeps its lists in blocks that were freed earlier.
                 let freed = self.heap_call(slot.start, step.at, 0)?.filter(HeapCall::frees);
                 return Ok(freed.map_or(Writer::Outside(store), Writer::Heap));
@@ -270,7 +270,34 @@ impl<'a> Past<'a> {
     pub(crate) fn allocator_write(&mut self, step: &Step, slot: Slot) -> Result<Option<Step>, EngineError> {
         let sought = Sought { writes: Some(slot.range()), ..Sought::default() };
         let Some(hit) = self.inspector.last_hit(&sought, step.at)? else { return Ok(None) };
-        Ok(self.step_before(hit.stop.thread, hit.stop.at)?.filter(|it| self.layout.heap_function(it.at.ip).is_some()))
+        self.step_before(hit.stop.thread, hit.stop.at)?.map_or(Ok(None), |store| self.allocator_call(&store))
+    }
+
+    /// The entry of the allocator's function that `step` is a part of. Below the syscall level a whole call is one step.
+    pub(crate) fn allocator_call(&mut self, step: &Step) -> Result<Option<Step>, EngineError> {
+        if self.layout.heap_function(step.at.ip).is_some() {
+            return Ok(Some(*step));
+        }
+        let (Some(functions), true) = (self.layout.heap_functions, self.layout.is_in_stepped_libc(step.at.ip)) else {
+            return Ok(None);
+        };
+        // The function may have jumped to another, and so have no frame.
+        let returns = self.stack_at(step.at)?.1.addresses;
+        let Some(&outside) = returns.iter().find(|&&address| !self.layout.is_in_stepped_libc(address - 1)) else {
+            return Ok(None);
+        };
+        let Some(call) = self.last_call(step, outside)? else { return Ok(None) };
+        let sought = Sought { instructions: functions.into(), since: call.at.clock, ..Sought::default() };
+        let mut later = *step;
+        while let Some(entry) = self.last_execution_with(&later, sought.clone())?.filter(|it| it.at > call.at) {
+            let stack = entry.get(Register::RSP);
+            let returns_to = self.value(&entry, Slot::memory(stack, 8))?;
+            if stack >= step.get(Register::RSP) && returns_to.is_some_and(|address| returns.contains(&address)) {
+                return Ok(Some(entry));
+            }
+            later = entry;
+        }
+        Ok(None)
     }
 
     /// Whether the thread of `step` has begun, or has had an event, since the moment `since`.
@@ -298,7 +325,9 @@ impl<'a> Past<'a> {
         }
         let mut next = load;
         for step in self.log[..self.log.partition_point(|step| step.at < load.at)].iter().rev() {
-            if step.at.clock <= load.alone_since || step.calls_outside(next) || step.returns_outside(next) {
+            let may_allocate =
+                step.calls_outside(next) || step.returns_outside(next) || self.layout.is_in_stepped_libc(step.at.ip);
+            if step.at.clock <= load.alone_since || may_allocate {
                 break;
             }
             if let Some(part) = step.written(slot) {

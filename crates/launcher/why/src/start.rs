@@ -69,6 +69,7 @@ pub(crate) fn of_signal(
         return Ok(bad_jump(&step, crash.at.ip));
     }
     if step.at.ip == crash.at.ip
+        && past.allocator_call(&step)?.is_none()
         && let Some(start) = of_fault(past, &step, signal)?
     {
         return Ok(start);
@@ -76,8 +77,10 @@ pub(crate) fn of_signal(
     if faulting_access(past, crash).is_some() {
         step = before_returning_handler(past, &step, crash)?.unwrap_or(step);
     }
-    if let Some(function) = past.layout.heap_function(step.at.ip) {
-        return in_allocator(past, &step, function);
+    if let Some(entry) = past.allocator_call(&step)?
+        && let Some(function) = past.layout.heap_function(entry.at.ip)
+    {
+        return in_allocator(past, &entry, function);
     }
     if let Some((access, address)) = faulting_access(past, crash)
         && signal == SIGSEGV

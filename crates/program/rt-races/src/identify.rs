@@ -250,7 +250,7 @@ impl IdentifyPass {
         self.progress.clear();
         *self = Self::new(pass, self.progress);
         if pass == Pass::Identify {
-            self.progress.of(me).passed = access_tool::hit_counts();
+            self.progress.of(me).restart_hits();
         }
     }
 
@@ -469,7 +469,7 @@ impl IdentifyPass {
             event,
             ip: access.ip,
             several,
-            passes: since(progress.passed, access_tool::hit_counts()),
+            passes: since(progress.hits_at_event(), access_tool::hit_counts()),
             touch: access.touch,
             address: access.range.start,
             size: access.range.end - access.range.start,

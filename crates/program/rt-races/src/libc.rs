@@ -4,6 +4,7 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ffi::CStr;
+use core::ops::Range;
 use relive_rt::state::level::is_syscall_level;
 use relive_rt::syscall_level::functions;
 use relive_sys::image::real_symbol::{self, next_default_symbol};
@@ -26,6 +27,17 @@ pub(crate) fn addresses<T: Copy>(named: impl Iterator<Item = (&'static CStr, T)>
 /// The address of one function, or 0.
 pub(crate) fn address(name: &'static CStr) -> u64 {
     addresses([(name, ())].into_iter()).first().map_or(0, |&(address, ())| address)
+}
+
+/// Where the function before ends, as far as symbols show that. The variants of `memcpy` and `memset` run into each other.
+pub(crate) fn boundaries() -> Vec<u64> {
+    let is_apart = |name: &[u8]| !name.starts_with(b"__mem") && !name.starts_with(b"__wmem");
+    if is_syscall_level() { functions::all_of_libc(is_apart) } else { Vec::new() }
+}
+
+/// The code of a libc that is linked statically. Otherwise it is empty.
+pub(crate) fn static_code() -> Range<u64> {
+    if is_syscall_level() { functions::static_libc() } else { 0..0 }
 }
 
 /// The address of libc's variable `environ`.

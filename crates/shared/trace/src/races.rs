@@ -147,7 +147,7 @@ pub mod word {
 
     /// Why the synchronisation of a process at the syscall level is unknown.
     pub mod unseen {
-        /// It is not linked dynamically against glibc.
+        /// It is linked statically, and its symbols do not show libc.
         pub const LIBC: u64 = 0;
         /// It is a Go program.
         pub const GO: u64 = 1;

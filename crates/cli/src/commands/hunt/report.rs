@@ -19,6 +19,7 @@ use relive_session::replay::{Allow, Replayer};
 use relive_store::Store;
 use relive_store::failure::{describe_process, failed_process};
 use relive_store::file_store::FileStore;
+use relive_store::saved_files::binaries;
 use relive_timeline::locks::Report;
 use relive_timeline::printable;
 use relive_trace::job::is_job;
@@ -130,10 +131,11 @@ fn show_failure(found: &Found, locks: Option<&Report>, options: &HuntArgs) -> Ru
     // The kind of a job's hang has always been `timeout`.
     let (kind, what) = describe(found.failure, locks.filter(|_| !is_job(&found.trace)), options);
     let (run, seed, strategy) = (found.run, found.chaos.seed, &found.chaos.strategy);
-    // Only relive's heap poisons, and no process at the syscall level has that.
-    let has_heap = |trace: &Recording| trace.processes().any(|process| !trace.is_at_syscall_level(process.index));
-    let has_own_heap = || open(&found.trace).ok().is_none_or(|it| has_heap(it.recording()));
-    let poisoned = if found.chaos.poisons && has_own_heap() { ", freed memory poisoned" } else { "" };
+    // At the syscall level only a shared glibc is known to poison.
+    let is_glibc = |path: &Path| path.ends_with("libc.so.6");
+    let has_glibc = |trace: &Recording| binaries(&found.trace, trace).iter().any(|(path, _)| is_glibc(path));
+    let is_poisoned = found.chaos.poisons && open(&found.trace).ok().is_none_or(|it| has_glibc(it.recording()));
+    let poisoned = if is_poisoned { ", freed memory poisoned" } else { "" };
     let slowed = found.chaos.clock_divisor.map_or_default(|divisor| format!(", clocks {divisor} times slower"));
     message::say(format_args!("run {run} failed: {what} (seed {seed}, strategy: {strategy}{poisoned}{slowed})"));
     if !found.made.is_empty() && !options.why {

@@ -26,7 +26,7 @@ fn locks_and_gdb_name_the_holders_unless_the_program_is_stripped() {
 }
 
 #[test(full)]
-fn at_race_is_refused_only_for_a_process_at_this_level() {
+fn at_race_works_at_this_level_and_beside_it() {
     let site = built("gcc -static", "serial/racy.c");
     let source = "int n; void *add(void *it) { n++; return it; } \
                   int main(void) { pthread_t t; pthread_create(&t, 0, add, 0); add(0); pthread_join(t, 0); }";
@@ -40,20 +40,20 @@ fn at_race_is_refused_only_for_a_process_at_this_level() {
     expect(&site, "relive record -q --level syscall -o all ./q", 0, &[]);
     let gdb = "--gdb --gdb-batch --at-race 1";
     expect(&site, &format!("relive replay mixed {gdb}"), 0, &["add"]);
-    expect(&site, &format!("relive replay all {gdb}"), 125, &["record with --level serial"]);
+    expect(&site, &format!("relive replay all {gdb}"), 0, &["add"]);
 }
 
 #[test(full)]
-fn races_never_calls_such_a_process_clean() {
-    let site = built("gcc -static", "serial/racy.c");
+fn races_never_calls_a_stripped_static_program_clean() {
+    let site = built("gcc -static -s", "serial/racy.c");
     replays(&site, "./p");
-    expect(&site, "relive races -q t", 125, &["the program p, which is not linked dynamically against glibc"]);
+    expect(&site, "relive races -q t", 125, &["the program p, which is static and has no symbols of libc"]);
     replays(&site, "sh -c './p; true'");
     for format in ["text", "json"] {
         let command = format!("relive races -q --format {format} t 2> /dev/null");
-        expect(&site, &command, 125, &["the program p, which is not linked dynamically against glibc"]);
+        expect(&site, &command, 125, &["the program p, which is static and has no symbols of libc"]);
     }
-    expect(&site, "relive hunt --races ./p", 125, &["leave out --races"]);
+    expect(&site, "relive hunt --races -n 3 ./p", 125, &["has no symbols of libc"]);
 }
 
 #[test(full)]

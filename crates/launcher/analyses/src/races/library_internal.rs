@@ -11,8 +11,8 @@
 use relive_debuginfo::stacks::RawModule;
 use relive_race_reports::raw::{RawAccess, RawRace, RawUnobserved};
 
-/// The file name prefixes of glibc and its dynamic loader.
-const RUNTIME: &[&str] = &["libc.so", "libc-2", "ld-linux", "ld-2"];
+/// The file name prefixes of glibc, musl and their dynamic loaders.
+const RUNTIME: &[&str] = &["libc.so", "libc-2", "ld-linux", "ld-2", "ld-musl", "libc.musl"];
 /// The file name prefixes of the OpenMP runtimes of GCC, Clang and Intel.
 const OPENMP: &[&str] = &["libgomp.so", "libgomp-", "libomp.so", "libomp5", "libiomp5"];
 

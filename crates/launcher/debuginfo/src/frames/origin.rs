@@ -7,8 +7,20 @@ use crate::code::is_system_library;
 use crate::names::{Frame, base_name};
 
 /// Name prefixes of system libraries, whose frames are less informative than their callers.
-const SYSTEM_MODULES: [&str; 10] =
-    ["libc.so", "libc-", "ld-linux", "libpthread", "libstdc++", "libc++", "libgcc_s", "libatomic", "libm.so", "[vdso]"];
+const SYSTEM_MODULES: [&str; 12] = [
+    "libc.so",
+    "libc-",
+    "libc.musl",
+    "ld-linux",
+    "ld-musl",
+    "libpthread",
+    "libstdc++",
+    "libc++",
+    "libgcc_s",
+    "libatomic",
+    "libm.so",
+    "[vdso]",
+];
 /// The system's headers and sources that are compiled into the user's modules: how their paths begin, or what they have.
 const SYSTEM_PREFIXES: [&str; 4] = ["/usr/include/", "/usr/lib/gcc/", "/rustc/", "/usr/src/googletest/"];
 const SYSTEM_PARTS: [&str; 5] = ["/rustlib/src/", "/include/c++/", "/include/python3.", "/libstdc++-v3/", "/libgcc/"];

@@ -135,6 +135,13 @@ impl Module {
         self.go.get_or_init(|| GoTables::open(self.file.as_deref()?)).as_ref()
     }
 
+    /// Whether a direct call, or one through the GOT, ends at `address` of the process.
+    pub(super) fn has_call_before(&self, address: u64) -> bool {
+        let file = self.contents.get_or_init(|| CodeFile::open(self.file.as_deref()?)).as_ref();
+        let bytes = file.and_then(|file| file.bytes(address.wrapping_sub(self.raw.bias).checked_sub(6)?, 2));
+        matches!(bytes.as_deref(), Some([_, 0xE8] | [0xFF, 0x15]))
+    }
+
     /// Recognises the code at the file address `address` by its bytes, if it has no call frame information.
     pub(super) fn undescribed(&self, address: u64) -> Option<Undescribed> {
         if self.tables()?.find(address).is_some() {

@@ -77,8 +77,16 @@ fn caller(modules: &Modules, registers: &Registers, exact: bool, memory: Memory<
     let tables = module.tables().and_then(|tables| Some((tables, tables.find(address)?)));
     match tables {
         Some((tables, entry)) => tables.caller(entry, address, registers, memory),
+        // musl has no call frame information. A thread is mostly seen at the entry of its functions, or in `memcpy`.
+        None if exact && has_pushed_nothing(modules, registers, memory) => leaf(registers, memory),
         None => by_frame_pointer(registers, memory),
     }
+}
+
+/// Whether the top word of the stack is a return address.
+fn has_pushed_nothing(modules: &Modules, registers: &Registers, memory: Memory<'_>) -> bool {
+    let top = registers.get(Registers::RSP).and_then(|slot| memory.word(slot));
+    top.is_some_and(|word| modules.with_code(word).is_some_and(|module| module.has_call_before(word)))
 }
 
 /// Unwinds a Go function, which preserves no registers.

@@ -84,7 +84,7 @@ pub(super) struct RaceJson<'a> {
     /// How often.
     pub(super) count: u64,
     /// For a variable of an OpenMP region: the other source lines at which it races, as `file.c:31`.
-    pub(super) other_lines: &'a std::collections::BTreeSet<String>,
+    pub(super) other_lines: Vec<String>,
     /// What may be wrong with that region's clauses.
     pub(super) hint: Option<String>,
     /// Both accesses, in the order of the replay.

@@ -1,7 +1,8 @@
 //! The variables that the threads of an OpenMP region share. One missing `private` makes every use of such a variable race.
 
 use super::{Access, Object, Race};
-use relive_debuginfo::frames::{short_location, user_frame};
+use relive_debuginfo::frames::user_frame;
+use relive_debuginfo::names::base_name;
 
 /// A variable that races inside a parallel region.
 pub(super) struct Shared<'a> {
@@ -38,9 +39,17 @@ impl Race {
     }
 
     /// The lines of both accesses, if the race is on such a variable.
-    pub(super) fn source_lines(&self) -> impl Iterator<Item = String> {
+    pub(super) fn source_lines(&self) -> impl Iterator<Item = (String, u32)> {
         let accesses = if self.shared_variable().is_some() { &self.accesses[..] } else { &[] };
-        accesses.iter().filter_map(|access| user_frame(&access.stack).map(short_location))
+        accesses
+            .iter()
+            .filter_map(|access| user_frame(&access.stack))
+            .filter_map(|frame| Some((base_name(frame.file.as_ref()?).to_owned(), frame.line?)))
+    }
+
+    /// The other lines at which such a variable races, as `file.c:31`.
+    pub fn other_locations(&self) -> Vec<String> {
+        self.other_lines.iter().map(|(file, line)| format!("{file}:{line}")).collect()
     }
 
     /// What may be wrong with the region's clauses.

@@ -157,6 +157,10 @@ impl Chaos {
         by_seed | if self.wakes_spuriously { option::WAKES_SPURIOUSLY } else { 0 }
     }
 
+    pub(super) fn poisons(&self) -> bool {
+        self.options() & option::POISONS != 0
+    }
+
     fn job_strategy(&self) -> (u32, &'static str) {
         JOB_STRATEGIES[(self.seed % JOB_STRATEGIES.len() as u64) as usize]
     }
@@ -238,7 +242,7 @@ impl Chaos {
             points: process_points.iter().map(|&(_, points)| points).max().unwrap_or(0),
             process_points,
             hang,
-            poisons: self.options() & option::POISONS != 0,
+            poisons: self.poisons(),
         }
     }
 }

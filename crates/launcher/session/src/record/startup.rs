@@ -14,7 +14,7 @@ use relive_processes::program::{Program, is_go_program};
 use relive_processes::restrictions::{self, Restricted};
 use relive_store::data_file::{self, Series};
 use relive_store::printed::Printed;
-use relive_trace::manifest::Level;
+use relive_trace::manifest::{Level, SyscallLevel};
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
@@ -27,11 +27,26 @@ pub(super) fn variables(options: &RecordOptions<'_>, is_rank: bool) -> Option<Ve
     if options.keeps_only_failure || options.chaos.is_none() && !go_test::may_be_started_by(options.program) {
         return None;
     }
-    let (name, value) = go_test::uncached(options.runtime.cache())?;
     let mut variables = launch::own_environment();
-    variables.retain(|(other, _)| other != name);
-    variables.push((name.into(), value));
+    for (name, value) in go_test::uncached(options.runtime.cache()).into_iter().chain(poisoning(options)) {
+        variables.retain(|(other, _)| other != name);
+        variables.push((name.into(), value));
+    }
     Some(variables)
+}
+
+/// The variable with which glibc overwrites freed memory itself, if the run is to do that. At the syscall level a recording
+/// does not see `free`. glibc would skip the blocks of a thread's cache.
+fn poisoning(options: &RecordOptions<'_>) -> Option<(&'static str, OsString)> {
+    const NAME: &str = "GLIBC_TUNABLES";
+    let is_at_syscall_level = options.syscall_level == SyscallLevel::Always || options.program.is_static();
+    if !is_at_syscall_level || !options.chaos?.poisons() {
+        return None;
+    }
+    // Of two values the last one holds, so the user's own does.
+    let mut value = OsString::from("glibc.malloc.perturb=165:glibc.malloc.tcache_count=0");
+    value.extend(std::env::var_os(NAME).into_iter().flat_map(|own| [":".into(), own]));
+    Some((NAME, value))
 }
 
 /// Checks, before the program starts, that no restriction of this machine defeats the recording.

@@ -72,6 +72,10 @@ impl Past<'_> {
                     None => {}
                 }
             }
+            if let Some(call) = self.allocator_result(&step, slot)? {
+                self.written_by = next.at;
+                return Ok((Writer::Outside(call), value));
+            }
             let calls_outside = step.calls_outside(&next);
             let has_changed = step.value(slot) != value;
             match step.written(slot) {
@@ -100,6 +104,12 @@ impl Past<'_> {
             }
         }
         Ok((Writer::Unknown, None))
+    }
+
+    /// The call of the allocator, if `step` returns its result in `slot`.
+    fn allocator_result(&mut self, step: &Step, slot: Slot) -> Result<Option<Step>, EngineError> {
+        let is_result = slot.register == Register::RAX && step.instruction.mnemonic() == Mnemonic::Ret;
+        if is_result { self.allocator_call(step) } else { Ok(None) }
     }
 
     /// Goes back from `step` over a function that code without steps has called, and after which that code has restored

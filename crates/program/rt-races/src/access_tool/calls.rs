@@ -59,7 +59,7 @@ pub(super) fn look_up() {
     let exit = crate::libc::address(c"exit") as usize;
     maps::each_file_of_code(|range, _, _| {
         if range.contains(&exit) {
-            known.library = range.start as u64..range.end as u64;
+            known.library = crate::libc::static_code().start.max(range.start as u64)..range.end as u64;
         }
     });
     let rows = ROWS.iter().zip(0..).flat_map(|(row, number)| row.names.iter().map(move |&name| (name, number)));

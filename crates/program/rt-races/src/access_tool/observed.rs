@@ -21,8 +21,18 @@ use relive_sys::linux::{maps, syscall};
 use relive_sys::sync::lock::Lock;
 
 /// The name prefixes of the files whose code is not instrumented.
-const RUNTIME: &[&[u8]] =
-    &[b"libc.so", b"libc-", b"ld-linux", b"ld-2", b"libpthread", b"libgcc_s", b"libstdc++", b"libm.so"];
+const RUNTIME: &[&[u8]] = &[
+    b"libc.so",
+    b"libc-",
+    b"ld-linux",
+    b"ld-2",
+    b"ld-musl",
+    b"libc.musl",
+    b"libpthread",
+    b"libgcc_s",
+    b"libstdc++",
+    b"libm.so",
+];
 
 /// The name prefixes of OpenMP runtimes. These are instrumented only in a search for accesses to order.
 const OPENMP: &[&[u8]] = &[b"libgomp.so", b"libgomp-", b"libomp.so", b"libomp5", b"libiomp5"];
@@ -91,7 +101,7 @@ const FUNCTION_BYTES_MAX: u64 = 4096;
 enum Counted {
     All,
     Writes,
-    /// None, because the function is modelled. On some processors such a function closely follows an instrumented one.
+    /// None. Such a function only marks where an instrumented one ends.
     Nothing,
 }
 
@@ -146,6 +156,7 @@ pub(super) fn look_up() {
     let named = named.chain(STRING_COPY_FUNCTIONS.iter().map(|&name| (name, Counted::Writes)));
     let named = named.chain(calls::names().map(|name| (name, Counted::Nothing)));
     let mut found = crate::libc::addresses(named);
+    found.extend(crate::libc::boundaries().into_iter().map(|start| (start, Counted::Nothing)));
     // If an address is listed twice, the first entry wins.
     found.sort_unstable();
     found.dedup_by_key(|function| function.0);
@@ -153,6 +164,7 @@ pub(super) fn look_up() {
     let functions = found
         .iter()
         .zip(ends)
+        .filter(|(function, _)| function.1 != Counted::Nothing)
         .map(|(&(start, counted), next)| (start..next.min(start.saturating_add(FUNCTION_BYTES_MAX)), counted));
     KNOWN.lock().functions = functions.collect();
 }
@@ -227,10 +239,7 @@ pub(super) fn is_observed(ip: u64) -> bool {
     let ip = original.map_or(ip, |pc| pc as u64);
     let mut known = KNOWN.lock();
     let known = &mut *known;
-    known.counts(ip)
-        || LIBM.code().contains(&ip)
-        || known.function(ip).is_some_and(|counted| counted != Counted::Nothing)
-        || known.is_of_container(ip)
+    known.counts(ip) || LIBM.code().contains(&ip) || known.function(ip).is_some() || known.is_of_container(ip)
 }
 
 /// Forgets what is cached about a range, because something new was mapped there.
@@ -345,10 +354,16 @@ fn find(files: &[(Range<u64>, CodeOwner)], ip: u64) -> Option<CodeOwner> {
 
 fn read(files: &mut Vec<(Range<u64>, CodeOwner)>) {
     files.clear();
+    let libc = crate::libc::static_code();
     let mut libraries = [(&CXX_RUNTIME, 0..0), (&LIBATOMIC, 0..0), (&LIBM, 0..0)];
     maps::each_file_of_code(|range, _, path| {
         let name = path.rsplit(|&b| b == b'/').next().unwrap_or(path);
-        files.push((range.start as u64..range.end as u64, CodeOwner::of(name)));
+        let (start, end) = (range.start as u64, range.end as u64);
+        if (start..end).contains(&libc.start) {
+            files.extend([(start..libc.start, CodeOwner::Program), (libc.start..end, CodeOwner::Runtime)]);
+        } else {
+            files.push((start..end, CodeOwner::of(name)));
+        }
         if let Some((_, code)) = libraries.iter_mut().find(|(library, _)| name.starts_with(library.name)) {
             *code = if code.end == range.start { code.start..range.end } else { range };
         }

@@ -4,7 +4,7 @@ use super::report_limit::{RacingPair, ReportExtent};
 use super::{IdentifyPass, encode};
 use alloc::vec::Vec;
 use core::ops::Range;
-use relive_happens_before::{Kind, Precedence, split_lines};
+use relive_happens_before::{Kind, Precedence, ranges, split_lines};
 use relive_rt::state::thread;
 use relive_trace::races::result_file::tag;
 
@@ -13,6 +13,10 @@ impl IdentifyPass {
     pub(super) fn report_race(&mut self, race: &RacingPair) -> bool {
         if race.clocks[0].epoch().thread() == race.clocks[1].epoch().thread() {
             // A thread that uses a block after freeing it itself has a bug, but not a race.
+            return false;
+        }
+        if self.is_of_static_libc(race) {
+            ranges(race.line, race.bytes).for_each(|range| self.report_harmless(&range));
             return false;
         }
         // Accesses to a variable order what follows them, so they put no later race in doubt.

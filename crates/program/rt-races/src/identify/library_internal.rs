@@ -15,6 +15,16 @@ impl Record {
 }
 
 impl IdentifyPass {
+    /// True if a libc that is linked statically races with itself, outside the program's heap blocks. The launcher knows
+    /// libraries only by their files, and so cannot leave such a race out.
+    pub(super) fn is_of_static_libc(&self, race: &RacingPair) -> bool {
+        let libc = crate::libc::static_code();
+        let [Some(older), Some(newer)] = race.records.map(|record| self.records.get(&record)) else { return false };
+        let allocated = self.blocks.of(race.address()).map(|(_, block)| block.allocated.stack[0]);
+        [older.ip, newer.ip].iter().chain(&allocated).all(|ip| libc.contains(ip))
+            && (older.is_library_internal() || newer.is_library_internal())
+    }
+
     /// True if the OpenMP runtime races with itself in its own memory. Such a race is not shown, so it must not make
     /// later races of the program look like its consequences.
     pub(super) fn is_of_openmp(&self, race: &RacingPair) -> bool {

@@ -19,8 +19,10 @@ use relive_sys::sync::lock::{Guard, Lock};
 pub(super) struct Progress {
     pub(super) locks: Vec<HeldLock>,
     pub(super) last: Option<Operation>,
-    /// The execution counts of the counted instructions at the `last` event.
-    pub(super) passed: [u64; 2],
+    /// The execution counts of the counted instructions at an event of the trace before the `last` one.
+    earlier_hits: [u64; 2],
+    /// The same at the `last` event. At the syscall level the trace lacks most events, and a debugger cannot count from those.
+    last_hits: [u64; 2],
     pub(super) recent: RecentStacks,
 }
 
@@ -28,8 +30,19 @@ impl Progress {
     /// Applies an event on the object `key`. `taken` is the thread's stack, if the event takes a lock.
     pub(super) fn event(&mut self, kind: Kind, key: u64, taken: Option<Stack>) -> Operation {
         self.update_locks(kind, key, taken);
-        self.passed = access_tool::hit_counts();
+        (self.earlier_hits, self.last_hits) = (self.hits_at_event(), access_tool::hit_counts());
         *self.last.insert(Operation { event: thread::current().replay.events() + 1, kind, key })
+    }
+
+    /// The execution counts at the last event that the trace has.
+    pub(super) fn hits_at_event(&self) -> [u64; 2] {
+        let is_in_trace = self.last.as_ref().is_some_and(|last| last.event <= thread::current().replay.events());
+        if is_in_trace { self.last_hits } else { self.earlier_hits }
+    }
+
+    /// Makes the counts begin now, in a fork child.
+    pub(super) fn restart_hits(&mut self) {
+        self.earlier_hits = access_tool::hit_counts();
     }
 
     pub(super) fn update_locks(&mut self, kind: Kind, key: u64, taken: Option<Stack>) {

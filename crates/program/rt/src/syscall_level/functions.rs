@@ -11,6 +11,7 @@ mod hand_overs;
 mod layout;
 mod mutexes;
 mod operations;
+mod static_libc;
 mod streams;
 mod symbols;
 mod table;
@@ -33,6 +34,8 @@ use relive_order::Kind;
 use relive_sys::linux::constants::{MAP_ANONYMOUS, PROT_EXEC};
 use relive_sys::linux::syscall::number::{MMAP, MUNMAP};
 use relive_sys::sync::lock::Lock;
+pub use static_libc::static_libc;
+pub use symbols::is_libc_file;
 use symbols::{Libc, Symbols};
 use table::Function;
 
@@ -351,9 +354,14 @@ pub(crate) fn are_in_one_file(one: u64, other: u64) -> bool {
     STATE.lock().symbols.are_in_one_file(one, other)
 }
 
-/// The addresses of those functions of glibc that have these `names`. The dynamic loader must have relocated it.
+/// The addresses of those functions of libc that have these `names`. The dynamic loader must have relocated it.
 pub fn of_libc<'a>(names: &BTreeSet<&'a [u8]>) -> Vec<(&'a [u8], u64)> {
     STATE.lock().symbols.of_libc(names)
+}
+
+/// The addresses of all its functions whose names are `wanted`.
+pub fn all_of_libc(wanted: impl Fn(&[u8]) -> bool) -> Vec<u64> {
+    STATE.lock().symbols.all_of_libc(wanted)
 }
 
 /// Called when the handler of `signal` is about to start in `context`. Another thread may have sent it, unless it `is_fault`.

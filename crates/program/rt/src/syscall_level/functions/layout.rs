@@ -46,11 +46,16 @@ impl Libc {
         (kind.is_reentrant || kind.is_robust) && field(mutex, owner, kind.is_known) & OWNER_BITS != tid
     }
 
-    /// The thread that holds glibc's `mutex`. That of a robust or shared one may be dead, or in another process.
-    pub(super) fn holder(self, mutex: u64, is_known: bool) -> Option<u32> {
+    /// The thread that holds `mutex`. That of a robust or shared one may be dead, or in another process. musl does not store
+    /// it in a normal mutex, where it is the `last_locker`.
+    pub(super) fn holder(self, mutex: u64, is_known: bool, last_locker: impl FnOnce() -> u32) -> Option<u32> {
         const ROBUST_OR_SHARED: u32 = 16 | 128;
-        let is_private = self == Self::Glibc && field(mutex, 16, is_known) & ROBUST_OR_SHARED == 0;
-        is_private.then(|| field(mutex, 8, is_known)).filter(|&holder| holder != 0)
+        let at = |offset| field(mutex, offset, is_known);
+        let holder = match self {
+            Self::Glibc => (at(16) & ROBUST_OR_SHARED == 0).then(|| at(8)),
+            Self::Musl => (at(0) == 0 && at(4) != 0).then(last_locker),
+        };
+        holder.filter(|&holder| holder != 0)
     }
 
     /// The number of threads that a barrier waits for.

@@ -14,8 +14,15 @@ use relive_sys::linux::constants::PAGE;
 type Frames = Vec<(u64, u64)>;
 const FRAMES_MAX: usize = 4;
 
+#[derive(Default)]
+struct Mutex {
+    frames: Frames,
+    /// The id of the thread that has locked it last, or 0.
+    locker: u32,
+}
+
 /// The mutexes that have been locked.
-pub(super) struct Mutexes(BTreeMap<u64, Frames>);
+pub(super) struct Mutexes(BTreeMap<u64, Mutex>);
 
 /// Whether `word` is the address after a call.
 fn is_return_address(symbols: &Symbols, word: u64) -> bool {
@@ -40,9 +47,13 @@ impl Mutexes {
         }
     }
 
-    /// Notes a lock of `mutex`, for an observer that does not ask whether it is the first one.
-    pub(super) fn note(&mut self, mutex: u64) {
-        self.0.entry(mutex).or_default();
+    /// Notes a lock of `mutex` by the thread `tid`, for an observer that does not ask whether it is the first one.
+    pub(super) fn note(&mut self, mutex: u64, tid: u32) {
+        self.0.entry(mutex).or_default().locker = tid;
+    }
+
+    pub(super) fn last_locker(&self, mutex: u64) -> u32 {
+        self.0.get(&mutex).map_or(0, |known| known.locker)
     }
 
     /// Notes a lock of `mutex`, and returns whether it is its first one.
@@ -52,14 +63,15 @@ impl Mutexes {
             read_own_memory(address, &mut word);
             u64::from_le_bytes(word) != old && is_return_address(symbols, u64::from_le_bytes(word))
         };
-        if self.0.get(&mutex).is_some_and(|frames| !frames.iter().any(has_changed)) {
+        if self.0.get(&mutex).is_some_and(|known| !known.frames.iter().any(has_changed)) {
             return false;
         }
         let (mut above, start) = ([0; PAGE], mutex & !7);
         let length = read_own_memory(start, &mut above);
         let words =
             (start..).step_by(8).zip(above[..length].as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)));
-        self.0.insert(mutex, words.filter(|&(_, word)| is_return_address(symbols, word)).take(FRAMES_MAX).collect());
+        self.0.entry(mutex).or_default().frames =
+            words.filter(|&(_, word)| is_return_address(symbols, word)).take(FRAMES_MAX).collect();
         true
     }
 }

@@ -40,10 +40,10 @@ impl Call {
         }
         let (cell, mutex_type) = (clock(mutex), self.mutex_type(mutex));
         let locks = matches!(kind, Kind::Lock | Kind::Wake);
+        let (me, last_locker) = (Task::current().state.tid.get(), || STATE.lock().mutexes.last_locker(mutex));
         if locks {
-            STATE.lock().mutexes.note(mutex);
-        } else if self.libc.holder(mutex, mutex_type.is_known).is_some_and(|tid| tid != Task::current().state.tid.get())
-        {
+            STATE.lock().mutexes.note(mutex, me);
+        } else if self.libc.holder(mutex, mutex_type.is_known, last_locker).is_some_and(|tid| tid != me) {
             Action::UnlocksForeignMutex(mutex as usize).report();
         }
         match with {
@@ -172,7 +172,7 @@ pub(super) fn enter(call: &Call) {
         Function::InitialiseMutex | Function::DestroyMutex => {
             if call.function == Function::DestroyMutex
                 && are_accesses_wanted()
-                && call.libc.holder(object, false).is_some()
+                && call.libc.holder(object, false, || STATE.lock().mutexes.last_locker(object)).is_some()
             {
                 Action::DestroysLockedMutex(object as usize).report();
             }

@@ -25,7 +25,7 @@ pub(super) enum Libc {
     Musl,
 }
 
-/// A variable of glibc.
+/// A variable of libc.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Variable {
     Input,
@@ -61,7 +61,13 @@ fn overlaps(one: &Range<u64>, other: &Range<u64>) -> bool {
     one.start < other.end && other.start < one.end
 }
 
-fn each_symbol_in(path: &[u8], prefixes: &[&[u8]], mut visit: impl FnMut(Symbol<'_>)) {
+/// Whether `path` names a shared libc or its dynamic loader.
+pub fn is_libc_file(path: &[u8]) -> bool {
+    let name = path.rsplit(|&byte| byte == b'/').next().unwrap_or_default();
+    LIBC_FILES.iter().any(|start| name.starts_with(start))
+}
+
+pub(super) fn each_symbol_in(path: &[u8], prefixes: &[&[u8]], mut visit: impl FnMut(Symbol<'_>)) {
     if path.is_empty() {
         return;
     }
@@ -98,9 +104,7 @@ impl Symbols {
         }
         let mut new = Vec::new();
         maps::each_file_of_code(|range, offset, path| {
-            let name = path.rsplit(|&byte| byte == b'/').next().unwrap_or_default();
-            let is_libc = LIBC_FILES.iter().any(|start| name.starts_with(start));
-            let mapping = Mapping { range: range.start as u64..range.end as u64, is_libc };
+            let mapping = Mapping { range: range.start as u64..range.end as u64, is_libc: is_libc_file(path) };
             if !is_own_code(range.start) && !self.mappings.iter().any(|known| overlaps(&known.range, &mapping.range)) {
                 new.push((mapping.clone(), offset, path.to_vec()));
                 self.mappings.push(mapping);
@@ -117,7 +121,7 @@ impl Symbols {
         let is_static = !self.mappings.iter().any(|mapping| mapping.is_libc);
         // Only the event log needs to know when a mutex's memory is used anew.
         let of_allocators = if Interest::Operations.is_declared() { allocators::PREFIXES } else { &[] };
-        let of_races: &[&[u8]] = match (are_accesses_wanted(), is_libc) {
+        let of_races: &[&[u8]] = match (are_accesses_wanted(), is_libc || is_static) {
             (false, _) => &[],
             (true, false) => &[b"_Unwind_ForcedUnwind"],
             (true, true) => &[b""],
@@ -153,12 +157,12 @@ impl Symbols {
             self.variables[index] = bias.wrapping_add(address);
         }
         // Any program may have a function `sem_post` or `mi_free` of its own. A sanitizer's wrappers end in libc's.
-        let is_meant = |function| match function {
+        let is_meant = |address, function| match function {
             Function::Allocator(_) => has_allocator,
-            Function::HandOver(function) => is_libc || function == HandOver::Unwinds,
+            Function::HandOver(function) => self.is_in_libc(address) || function == HandOver::Unwinds,
             _ => has_pthread && (is_libc || is_static),
         };
-        found.retain(|&(_, function)| is_meant(function));
+        found.retain(|&(address, function)| is_meant(address, function));
         self.entries.extend(found.into_iter().map(|(address, function)| (address, (function, libc))));
     }
 
@@ -171,7 +175,7 @@ impl Symbols {
         !self.is_in_libc(ip) || self.raw_call.contains(&ip)
     }
 
-    /// The addresses of those functions of glibc that have these `names`. The dynamic loader must have relocated it.
+    /// The addresses of those functions of libc that have these `names`. The dynamic loader must have relocated it.
     pub(super) fn of_libc<'a>(&mut self, names: &BTreeSet<&'a [u8]>) -> Vec<(&'a [u8], u64)> {
         self.update();
         let (mut found, (path, bias)) = (Vec::new(), &self.libc);
@@ -184,6 +188,16 @@ impl Symbols {
                 (Some(&name), Symbol::RESOLVER) => found.push((name, level::with_program_thread_pointer(resolve))),
                 _ => {}
             }
+        });
+        found
+    }
+
+    /// The addresses of those functions of libc whose names are `wanted`.
+    pub(super) fn all_of_libc(&mut self, wanted: impl Fn(&[u8]) -> bool) -> Vec<u64> {
+        self.update();
+        let (mut found, (path, bias)) = (Vec::new(), &self.libc);
+        each_symbol_in(path, &[b""], |Symbol { name, kind, address, .. }| {
+            found.extend((kind == Symbol::FUNCTION && wanted(name)).then(|| bias.wrapping_add(address as u64)));
         });
         found
     }
@@ -216,8 +230,8 @@ impl Symbols {
         self.mapping(address).is_some()
     }
 
-    /// Whether `address` is in a shared libc or its dynamic loader.
+    /// Whether `address` is in libc or its dynamic loader.
     pub(super) fn is_in_libc(&self, address: u64) -> bool {
-        self.mapping(address).is_some_and(|mapping| mapping.is_libc)
+        self.mapping(address).is_some_and(|mapping| mapping.is_libc) || super::static_libc().contains(&address)
     }
 }
