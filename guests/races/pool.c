@@ -70,7 +70,7 @@ static void first_lull(void)
 {
     wchar_t wide[8];
     // Calls of it are counted where they are looked at.
-    must_be(mbstowcs(wide, "word", 8) == 4);
+    must_be(!is(name, "counted") || mbstowcs(wide, "word", 8) == 4);
     store();
     events();
     if (is(name, "handler")) {

@@ -161,10 +161,16 @@ fn gdb_output_at_both_accesses(sandbox: &Sandbox, source: &str, commands: &[&str
 
 /// The same with further `flags` for `relive replay`.
 fn gdb_output_with_flags(sandbox: &Sandbox, source: &str, flags: &[&str], commands: &[&str]) -> [String; 2] {
-    gdb_output_at_level(sandbox, source, "--level=sync", flags, commands)
+    let said = gdb_output(sandbox, source, "--level=sync", flags, commands);
+    let (first, rest) =
+        split_at_message(&said, "relive: right before the first access of race 1; continue leads to the second\n");
+    let (between, second) = split_at_message(rest, "relive: right before the second access of race 1\n");
+    assert!(!first.contains("the second access") && !said.contains("gdb is counting"), "{said}");
+    [between.to_owned(), second.to_owned()]
 }
 
-fn gdb_output_at_level(sandbox: &Sandbox, source: &str, level: &str, flags: &[&str], commands: &[&str]) -> [String; 2] {
+/// All that gdb prints for a trace of this `level`.
+fn gdb_output(sandbox: &Sandbox, source: &str, level: &str, flags: &[&str], commands: &[&str]) -> String {
     needs::GDB.require();
     sandbox.build("program", source);
     sandbox.relive(["record", "-q", level, "--", "./program"]);
@@ -174,12 +180,7 @@ fn gdb_output_at_level(sandbox: &Sandbox, source: &str, level: &str, flags: &[&s
     arguments.extend(flags);
     let all = [commands, &["continue"], commands].concat();
     arguments.extend(all.iter().flat_map(|command| ["--gdb-command", command]));
-    let said = sandbox.relive(arguments).stdout;
-    let (first, rest) =
-        split_at_message(&said, "relive: right before the first access of race 1; continue leads to the second\n");
-    let (between, second) = split_at_message(rest, "relive: right before the second access of race 1\n");
-    assert!(!first.contains("the second access") && !said.contains("gdb is counting"), "{said}");
-    [between.to_owned(), second.to_owned()]
+    sandbox.relive(arguments).stdout
 }
 
 fn split_at_message<'a>(said: &'a str, words: &str) -> (&'a str, &'a str) {
@@ -212,10 +213,9 @@ fn gdb_stops_in_that_iteration_at_the_syscall_level() {
     let locks = "static pthread_mutex_t own_locks[2]; pthread_mutex_t *lock = &own_locks[own == cells[0]];
         pthread_mutex_lock(lock); pthread_mutex_unlock(lock); *cell += 1;";
     let source = ROUND.replace("*cell += 1;", locks);
-    for said in gdb_output_at_level(&Sandbox::new(), &source, "--level=syscall", &[], &["print round"]) {
-        assert_contains(&said, " = 57\n");
-    }
-    let both = gdb_output_at_level(&Sandbox::new(), FREED, "--level=syscall", &[], &["bt", "info locals"]).concat();
+    let said = gdb_output(&Sandbox::new(), &source, "--level=syscall", &[], &["print round"]);
+    assert_eq!(said.matches(" = 57\n").count(), 2, "{said}");
+    let both = gdb_output(&Sandbox::new(), FREED, "--level=syscall", &[], &["bt", "info locals"]);
     assert_contains(&both, "n = 7");
     assert_contains(&both, "other (argument=");
 }

@@ -433,13 +433,8 @@ fn analysis_reports_processes_that_outlived_the_first() {
     let left = sandbox.relive(["record", "-q", "--", "sh", "-c", script]);
     let killed = sandbox.shell(&format!("kill {}", left.stdout));
     let found = sandbox.relive(["races", "-q"]);
-    assert_eq!(
-        (killed.status, found.status, &*found.stdout),
-        (Some(0), Some(0), "no data races\n"),
-        "{}",
-        found.stderr
-    );
-    assert!(found.stderr.starts_with("relive: cut off when the first process ended: sleep"), "{}", found.stderr);
+    assert_eq!((killed.status, found.status), (Some(0), Some(125)), "{found:?}");
+    assert!(found.stdout.contains("the rest of the program sleep, which outlived the first process"), "{found:?}");
 }
 
 #[test(full)]

@@ -41,11 +41,12 @@ fn unlocks_are_skipped_unless_another_thread_needs_them() {
 fn a_quiescent_phase_is_skipped_in_timestamp_order_and_in_derived_order() {
     let sandbox = Sandbox::new();
     sandbox.build_with("pool", include_str!("../../../../guests/races/pool.c"), &[GUESTS]);
-    let record = |level| assert_eq!(sandbox.relive(["record", "-q", level, "--", "./pool", "quiet"]).status, Some(0));
+    let record = |level| assert_eq!(sandbox.relive(["record", "-q", level, "--", "./pool", "counted"]).status, Some(0));
     let is_checked = || {
         let found = sandbox.relive(["races", "-q"]);
-        assert_eq!(found.status, Some(0), "{found:?}");
-        found.stdout.contains("mbstowcs")
+        let is_listed = found.stdout.contains("mbstowcs");
+        assert_eq!(found.status, Some(if is_listed { 125 } else { 0 }), "{found:?}");
+        is_listed
     };
     record("--level=atomics");
     assert!(is_checked(), "nothing is skipped at the atomics level");

@@ -7,7 +7,7 @@ mod observed;
 
 pub(crate) use objects::uses_object;
 pub(crate) use observed::{
-    has_openmp, is_of_cxx_runtime, is_of_libatomic, is_of_program, mapping_of_code, mapping_to_search,
+    has_openmp, is_of_cxx_runtime, is_of_libatomic, is_of_program, is_openmp_file, mapping_of_code, mapping_to_search,
 };
 
 use crate::host::ObservedProcess;

@@ -197,7 +197,7 @@ impl Detector {
             DetectorEvent::Started => self.process_exit.started(me),
             DetectorEvent::MemoryShared => single_threaded::always_instrument(),
             DetectorEvent::Event { kind, cells, exact } => self.event(me, *kind, cells, *exact),
-            DetectorEvent::Created(child) => self.created(me, *child),
+            DetectorEvent::Created { child, is_restored } => self.created(me, *child, *is_restored),
             DetectorEvent::Joined(other) => {
                 let ended = self.clocks.join(me, *other);
                 self.clocks.forget_thread(*other);
@@ -248,7 +248,7 @@ impl Detector {
         }
     }
 
-    fn created(&self, me: u32, child: u32) {
+    fn created(&self, me: u32, child: u32, is_restored: bool) {
         // The initial thread is not registered until this point.
         self.process_exit.register(me);
         self.process_exit.expect(child);
@@ -257,7 +257,7 @@ impl Detector {
         let made = self.clocks.create(me, child);
         assert_eq!(made, Ok(()), "a thread is created only once");
         self.openmp.created(me, child);
-        if self.pass == Pass::Identify {
+        if self.pass == Pass::Identify && !is_restored {
             self.identify.lock().created(me, child);
         }
     }

@@ -82,8 +82,8 @@ enum DetectorEvent<'a> {
     Event { kind: Kind, cells: &'a [&'a ObjectClock], exact: bool },
     /// The thread has started.
     Started,
-    /// The thread has created the given thread, which is not running yet.
-    Created(u32),
+    /// The thread has created the given thread, which is not running yet. It `is_restored` from a snapshot.
+    Created { child: u32, is_restored: bool },
     /// The thread has joined the given thread.
     Joined(u32),
     /// The thread has locked (`taken`) or unlocked a robust mutex.
@@ -169,10 +169,10 @@ pub unsafe fn begin(dispatched: bool) -> Option<Result<(), Error>> {
     Some(begin_pass(pass, |engine| unsafe { engine.begin(dispatched) }))
 }
 
-/// Like [`begin`] at the syscall level, where the caller starts the translator. The process may begin at a snapshot.
-pub fn begin_emulated(is_restored: bool) -> Option<&'static dyn Emulator> {
+/// Like [`begin`] at the syscall level, where the caller starts the translator.
+pub fn begin_emulated() -> Option<&'static dyn Emulator> {
     let pass = wanted()?;
-    if let Some(why) = unseen::obstacle(is_restored) {
+    if let Some(why) = unseen::obstacle() {
         unseen::report(pass, why);
         return None;
     }
@@ -225,7 +225,7 @@ fn dispatch(detector_event: &DetectorEvent<'_>) {
 extern "C" fn handle_natively(detector_event: usize) {
     // SAFETY: `dispatch` keeps the event borrowed until this function returns.
     let detector_event = unsafe { &*(detector_event as *const DetectorEvent<'_>) };
-    if let DetectorEvent::Created(_) = detector_event {
+    if let DetectorEvent::Created { .. } = detector_event {
         Detector::get().end_quiescence(thread::current().index.get());
         single_threaded::ends();
     }

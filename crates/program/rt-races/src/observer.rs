@@ -17,7 +17,7 @@ use relive_sys::linux::constants::neg_errno::EBADF;
 use relive_sys::linux::syscall::number::PRCTL;
 use relive_syscall_table::Order;
 use relive_trace::control::flag;
-use relive_trace::races::LOADER_LOCK;
+use relive_trace::races::{ANY_OBJECT, LOADER_LOCK};
 
 /// The observer that detects data races.
 #[derive(Debug)]
@@ -31,7 +31,10 @@ impl Observer for RaceDetector {
         }
         let event = match *action {
             Action::Starts => DetectorEvent::Started,
-            Action::CreatesThread(index) => DetectorEvent::Created(index),
+            Action::CreatesThread(child) => DetectorEvent::Created { child, is_restored: false },
+            Action::RestoresThread(child) => DetectorEvent::Created { child, is_restored: true },
+            Action::PrecedesOthers => DetectorEvent::Release(ANY_OBJECT),
+            Action::FollowsOthers => DetectorEvent::Acquire(ANY_OBJECT),
             Action::Joined(index) => DetectorEvent::Joined(index),
             Action::CreatesProcess => DetectorEvent::DescriptorsShared,
             Action::LocksLoader => DetectorEvent::Acquire(LOADER_LOCK),

@@ -3,7 +3,7 @@
 use crate::Pass;
 use crate::result_file::ResultFile;
 use relive_rt::state::control;
-use relive_rt::syscall_level::functions;
+use relive_rt::syscall_level::{functions, restored_libraries};
 use relive_sys::image::elf::is_go;
 use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::signal::is_own_code;
@@ -22,13 +22,14 @@ fn is_go_program(path: &[u8]) -> bool {
 }
 
 /// One of [`unseen`], if it applies. Only the program and its dynamic loader must have been mapped.
-pub(crate) fn obstacle(is_restored: bool) -> Option<u64> {
+pub(crate) fn obstacle() -> Option<u64> {
     let (mut has_libc, mut has_go) = (!functions::static_libc().is_empty(), false);
     maps::each_file_of_code(|range, _, path| {
         has_libc |= functions::is_libc_file(path);
         has_go |= !is_own_code(range.start) && is_go_program(path);
     });
-    let reasons = [(has_go, unseen::GO), (!has_libc, unseen::LIBC), (is_restored, unseen::SNAPSHOT)];
+    let is_in_openmp = restored_libraries().any(crate::access_tool::is_openmp_file);
+    let reasons = [(has_go, unseen::GO), (!has_libc, unseen::LIBC), (is_in_openmp, unseen::SNAPSHOT)];
     reasons.into_iter().find_map(|(applies, why)| applies.then_some(why))
 }
 

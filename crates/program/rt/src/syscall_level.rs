@@ -43,6 +43,7 @@ use relive_sys::abi::cpuid::Leaf;
 use relive_sys::linux::syscall::number::EXECVE;
 use relive_sys::linux::{signal, syscall, syscall_dispatch};
 use relive_trace::layout::end;
+pub use snapshot::restore::restored_libraries;
 use task::{Place, Start, Task};
 
 /// Indices in [`Context::general`].
@@ -67,7 +68,7 @@ pub struct Image {
 }
 
 /// Records or replays the program. `hide_runtime` takes this library out of the session's `LD_PRELOAD`. `instrument` may
-/// create the translator with an observer's tool. Its argument says whether the process begins at a snapshot.
+/// create the translator with an observer's tool.
 ///
 /// # Safety
 /// Call it once, in the only thread of a process in which only the starter has run. The kernel must allow `wrfsbase`.
@@ -76,7 +77,7 @@ pub unsafe fn start(
     handover: &'static Handover,
     image: &Image,
     hide_runtime: impl FnOnce(),
-    instrument: impl FnOnce(bool) -> Option<&'static dyn Emulator>,
+    instrument: impl FnOnce() -> Option<&'static dyn Emulator>,
 ) -> ! {
     syscall::use_syscall_level_area();
     // Without it, no code could be translated.
@@ -110,7 +111,7 @@ pub unsafe fn start(
             fail("its vDSO cannot be mapped");
         }
         dbi::set_kernel(&(&Emulation as &dyn Kernel));
-        let instrumented = dbi::is_analysed().then(|| instrument(restored.is_some())).flatten();
+        let instrumented = dbi::is_analysed().then(instrument).flatten();
         functions::start(restored.is_some());
         program_call::route_through(real_calls::make);
         if let Err(why) = dbi::create_emulator(instrumented) {

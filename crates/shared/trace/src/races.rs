@@ -29,6 +29,8 @@ pub const OPENMP_CRITICAL: u64 = 0x801;
 pub const OPENMP_ATOMIC: u64 = 0x803;
 /// Stands for the address of the dynamic loader's lock.
 pub const LOADER_LOCK: u64 = 0x805;
+/// Stands for the objects whose use is unknown, because it began before a snapshot.
+pub const ANY_OBJECT: u64 = 0x807;
 /// Each of these bytes stands for one file descriptor, from 0 on: a use reads it, and `close` writes it. The kernel maps
 /// nothing there.
 pub const DESCRIPTORS: core::ops::Range<u64> = 0x1000..0x1_0000;
@@ -151,7 +153,7 @@ pub mod word {
         pub const LIBC: u64 = 0;
         /// It is a Go program.
         pub const GO: u64 = 1;
-        /// It begins at a snapshot.
+        /// It begins at a snapshot, perhaps inside the constructs of OpenMP.
         pub const SNAPSHOT: u64 = 2;
     }
 

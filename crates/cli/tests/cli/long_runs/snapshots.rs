@@ -44,6 +44,17 @@ fn gdb_begins_at_the_last_snapshot_and_goes_back_beyond_it() {
     expect(&site, &debug, &[&answers[0], &answers[1], &answers[2], "starting at the snapshot"]);
 }
 
+#[test(full)]
+fn races_are_found_after_a_snapshot_and_none_is_invented() {
+    for (argument, code, words) in [("ordered", 0, "no data races"), ("racy", 66, "1 data race")] {
+        let site = built("waiting");
+        stop(&site, start(&site, &format!("./waiting {argument}"))).expect_code(0);
+        let found = site.run("relive races t").expect_code(code).text();
+        assert!(found.starts_with(words) && found.contains("counter") == (code == 66), "{found}");
+        assert!(!found.contains("thread created by thread 0 at"), "{found}");
+    }
+}
+
 #[test]
 fn trim_makes_a_short_trace_and_leaves_the_original_alone() {
     let site = built("steps");

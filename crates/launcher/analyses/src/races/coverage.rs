@@ -87,7 +87,7 @@ fn unseen_programs(replayer: &Replayer, images: &BTreeMap<u64, u64>) -> BTreeSet
     let describe = |member: &process_tree::Member| {
         let why = match *images.get(&member.index.into())? {
             unseen::GO => "is written in Go; use `go build -race`",
-            unseen::SNAPSHOT => "begins at a snapshot",
+            unseen::SNAPSHOT => "uses OpenMP and begins at a snapshot",
             _ => "is static and has no symbols of libc; do not strip it",
         };
         Some(format!("the program {}, which {why}", member.name().escape_debug()))

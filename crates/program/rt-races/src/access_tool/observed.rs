@@ -305,6 +305,11 @@ pub(super) fn is_of_openmp(ip: u64) -> bool {
     owner(ip) == Some(CodeOwner::OpenMp)
 }
 
+/// True if `path` names an OpenMP runtime.
+pub(crate) fn is_openmp_file(path: &[u8]) -> bool {
+    path.rsplit(|&byte| byte == b'/').next().map(CodeOwner::of) == Some(CodeOwner::OpenMp)
+}
+
 /// True if an OpenMP runtime is loaded.
 pub(crate) fn has_openmp() -> bool {
     let mut known = KNOWN.lock();

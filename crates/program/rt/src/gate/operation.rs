@@ -108,6 +108,10 @@ pub enum Action<'a> {
     LocksLoader,
     /// It releases that lock.
     UnlocksLoader,
+    /// What it has done so far happens before each later [`Self::FollowsOthers`].
+    PrecedesOthers,
+    /// It may have acquired anything, because its process begins at a snapshot.
+    FollowsOthers,
     /// It still uses the synchronisation object at this address, after its event.
     UsesObject(usize),
     /// It calls `pthread_once`.
@@ -148,6 +152,8 @@ pub enum Action<'a> {
     Starts,
     /// It is about to create the thread with this index in a replay.
     CreatesThread(u32),
+    /// The same for a thread of a snapshot, whose real creator is unknown.
+    RestoresThread(u32),
     /// It has joined the thread with this index in a replay.
     Joined(u32),
     /// It must wait for its turn, at least briefly.

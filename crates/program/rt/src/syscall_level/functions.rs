@@ -11,12 +11,13 @@ mod hand_overs;
 mod layout;
 mod mutexes;
 mod operations;
+mod past;
 mod static_libc;
 mod streams;
 mod symbols;
 mod table;
 
-use super::task::Task;
+use super::task::{Start, Task};
 use super::{R8, RAX, RCX, RDI, RDX, RSI, RSP};
 use crate::gate::operation::{Action, are_accesses_wanted, report_event};
 use crate::state::object_clock::clocks_of_signals;
@@ -49,6 +50,7 @@ static STATE: Lock<State> = Lock::new(State {
     mutexes: Mutexes::NONE,
     streams: BTreeSet::new(),
     is_restored: false,
+    known_objects: BTreeSet::new(),
 });
 
 struct State {
@@ -64,6 +66,8 @@ struct State {
     streams: BTreeSet<u64>,
     /// The process begins at a snapshot, or descends from one that does.
     is_restored: bool,
+    /// The threads, and the objects that each has used since that snapshot, where [`past`] needs to know.
+    known_objects: BTreeSet<(u32, u64)>,
 }
 
 /// What a thread is in the middle of.
@@ -73,6 +77,8 @@ struct Calls {
     open: Vec<Open>,
     /// The part of its stack that it is known to have used.
     stack: Range<u64>,
+    /// It is still in the call of libc in which the snapshot has found it, and may return to one of these addresses.
+    unknown_call: Option<mutexes::Frames>,
 }
 
 enum Open {
@@ -171,6 +177,7 @@ pub fn hook(context: &Context) {
         return;
     }
     let me = thread::current().index.get();
+    past::hook(context);
     leave_calls(me, context, |_| true);
     let Some(call) = STATE.lock().enter(me, context) else { return };
     let routine = (call.function == Function::HandOver(HandOver::Once)).then_some(call.arguments()[1]);
@@ -272,6 +279,9 @@ pub(super) fn thread_starts(task: &Task) {
     let Some(registers) = level::program_registers().filter(|_| is_on()) else { return };
     with_calls(|calls| calls.stack = registers.general[RSP]..registers.general[RSP]);
     has_thread_pointer(task);
+    if matches!(task.start.get(), Start::Restored(_)) {
+        past::thread_resumes(&registers);
+    }
     let is_blind = {
         let mut state = STATE.lock();
         state.threads.len() > 1 && !state.symbols.has_pthread()
@@ -291,6 +301,7 @@ pub(super) fn has_thread_pointer(task: &Task) {
 /// Called when the calling thread ends. Another one may get its stack.
 pub(super) fn thread_ends() {
     if is_on() {
+        past::run_ends();
         let mut state = STATE.lock();
         let stack = state.threads.remove(&thread::current().index.get()).map_or(0..0, |calls| calls.stack);
         state.mutexes.forget(&stack);
@@ -334,12 +345,14 @@ pub(crate) fn run_ends() {
         let is_hand_over = |open: &Open| matches!(open, Open::Call(Call { function: Function::HandOver(_), .. }));
         leave_calls(thread::current().index.get(), &context, is_hand_over);
         each_open_stream(streams::Stream::unlock);
+        past::run_ends();
     }
 }
 
 /// Called when its next run begins.
 pub(crate) fn run_begins() {
     if are_accesses_wanted() {
+        past::run_begins();
         each_open_stream(streams::Stream::lock);
     }
 }

@@ -70,7 +70,10 @@ impl HandOver {
         let [first, second, third, ..] = call.arguments();
         match self {
             // An earlier attempt may have failed.
-            Self::OnceRoutine => Action::FindsOnceDone(clock_at(first as usize)).report(),
+            Self::OnceRoutine => {
+                super::past::once_begins(first);
+                Action::FindsOnceDone(clock_at(first as usize)).report();
+            }
             Self::Stream(_, memory) => {
                 self.stream(call).inspect(|stream| stream.lock());
                 memory.inspect(|memory| memory.begins([first, second, third].map(|word| word as usize)));
@@ -102,7 +105,10 @@ impl HandOver {
     pub(super) fn leave(self, call: &Call, result: Option<u64>) {
         let [first, second, third, ..] = call.arguments();
         match self {
-            Self::Once if result.is_some() => Action::FindsOnceDone(clock_at(first as usize)).report(),
+            Self::Once if result.is_some() => {
+                super::past::once_returns(first);
+                Action::FindsOnceDone(clock_at(first as usize)).report();
+            }
             Self::OnceRoutine => operations::event(Kind::OnceDone, first),
             Self::Stream(_, memory) if let Some(result) = result => {
                 memory.inspect(|memory| memory.ends([first, second, third].map(|word| word as usize), result as usize));

@@ -10,8 +10,8 @@ use core::ops::Range;
 use relive_dbi::read_own_memory;
 use relive_sys::linux::constants::PAGE;
 
-/// The words above a mutex that look like return addresses, by their addresses. The first ones may be stale.
-type Frames = Vec<(u64, u64)>;
+/// Words of a stack that look like return addresses, by their addresses. Some may be stale.
+pub(super) type Frames = Vec<(u64, u64)>;
 const FRAMES_MAX: usize = 4;
 
 #[derive(Default)]
@@ -32,6 +32,14 @@ fn is_return_address(symbols: &Symbols, word: u64) -> bool {
     symbols.is_code(word)
         && read_own_memory(word - 7, &mut code) == code.len()
         && (code[2] == 0xE8 || is_indirect(&code))
+}
+
+/// The first `count` such words in the page of bytes from `start` on.
+pub(super) fn return_addresses(symbols: &Symbols, start: u64, count: usize) -> Frames {
+    let mut above = [0; PAGE];
+    let length = read_own_memory(start, &mut above);
+    let words = (start..).step_by(8).zip(above[..length].as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)));
+    words.filter(|&(_, word)| is_return_address(symbols, word)).take(count).collect()
 }
 
 impl Mutexes {
@@ -66,12 +74,7 @@ impl Mutexes {
         if self.0.get(&mutex).is_some_and(|known| !known.frames.iter().any(has_changed)) {
             return false;
         }
-        let (mut above, start) = ([0; PAGE], mutex & !7);
-        let length = read_own_memory(start, &mut above);
-        let words =
-            (start..).step_by(8).zip(above[..length].as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)));
-        self.0.entry(mutex).or_default().frames =
-            words.filter(|&(_, word)| is_return_address(symbols, word)).take(FRAMES_MAX).collect();
+        self.0.entry(mutex).or_default().frames = return_addresses(symbols, mutex & !7, FRAMES_MAX);
         true
     }
 }

@@ -3,7 +3,7 @@
 use super::layout::MutexType;
 use super::streams::Stream;
 use super::table::{Function, Patience};
-use super::{Call, STATE, State};
+use super::{Call, STATE, State, past};
 use crate::gate::observer::Interest;
 use crate::gate::operation::{Action, Details, Operation, Wait, are_accesses_wanted, report_event, report_mutex};
 use crate::scheduler::locks;
@@ -150,6 +150,9 @@ pub(super) fn enter(call: &Call) {
             if kind == Kind::StreamUnlock && are_accesses_wanted() {
                 Stream::at(object).inspect(|stream| _ = stream.leave_buffer());
             }
+            if kind == Kind::RwUnlock {
+                past::unlocks_either(object);
+            }
             call.take(kind, object, Wait::Forever);
             // A waiter may wake spuriously and free the condition variable, so the call's own edge does not protect that.
             if matches!(kind, Kind::Signal | Kind::Broadcast) {
@@ -198,7 +201,8 @@ pub(super) fn leave(call: &Call, result: Option<u64>) {
         Function::Join(patience) if let (Some(0), Some(joined)) = (status, call.joined) => {
             call.take(Kind::Join, joined.into(), wait(patience));
         }
-        Function::Acquire(..) | Function::BarrierWait if call.may_wait_for_past => {}
+        Function::BarrierWait if call.may_wait_for_past => past::departs(),
+        Function::Acquire(..) if call.may_wait_for_past => {}
         Function::Acquire(_, patience) | Function::Join(patience) if patience != Patience::None => {
             call.give_up(patience, status);
         }

@@ -98,7 +98,7 @@ impl Symbols {
         }
     }
 
-    fn update(&mut self) {
+    pub(super) fn update(&mut self) {
         if !core::mem::take(&mut self.is_stale) {
             return;
         }

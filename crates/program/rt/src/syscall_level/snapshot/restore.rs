@@ -4,6 +4,7 @@ use crate::environment::memory::snapshot::restore as memory;
 use crate::environment::ordering::sysv_ipc;
 use crate::environment::output::fd_table;
 use crate::environment::process::restored::start_children;
+use crate::gate::operation;
 use crate::lifecycle::restored;
 use crate::scheduler::restoring;
 use crate::state::control::{self, Mode};
@@ -18,7 +19,7 @@ use core::ffi::CStr;
 use relive_dbi::Context;
 use relive_patch::handover::Handover;
 use relive_sys::linux::syscall::number::PKEY_MPROTECT;
-use relive_trace::saved_process::{self, Item, Items, Process, Progress};
+use relive_trace::saved_process::{self, Backing, Item, Items, Mapping, Process, Progress};
 
 /// A thread of the snapshot.
 #[derive(Clone, Copy)]
@@ -54,6 +55,14 @@ impl SavedThread {
 fn description() -> Items<'static> {
     let plan = control::plan();
     Items(plan.snapshot(plan.process(control::process())))
+}
+
+/// The paths of the libraries in the snapshot at which this process of a replay begins, if it does.
+pub fn restored_libraries() -> impl Iterator<Item = &'static [u8]> {
+    description().filter_map(|item| match item {
+        Item::Mapping(Mapping { backing: Backing::Binary(_, path), .. }) => Some(path),
+        _ => None,
+    })
 }
 
 fn required<T>(result: Option<T>, what: &str) -> T {
@@ -146,6 +155,7 @@ fn create(thread: SavedThread, progress: &Progress) -> Option<()> {
     let task = Task::allocate()?;
     task.thread.set(restored::prepare(progress)?);
     let context = set_up(task, thread)?;
+    operation::Action::RestoresThread(task.thread().index.get()).report();
     thread::current().newborn.set(task.thread.get());
     // SAFETY: the caller is a method of the kernel and has blocked all signals. The task belongs to the new thread.
     let tid = unsafe { dbi::emulator().spawn(&[REPLAYED_THREAD, 0, 0, 0, 0], &task.block, &context) };
