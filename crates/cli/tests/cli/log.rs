@@ -222,10 +222,15 @@ fn a_signal_at_a_line_does_not_repeat_its_row() {
 
 #[test(full)]
 fn the_writes_to_a_heap_block_are_those_of_its_life() {
-    let site = case("heap");
-    let write = |values| format!("write current->value = {values}");
-    assert_eq!(events(&site, "T --writes 'current->value'"), ["2 (was 1)", "2 (was 2)", "3 (was 2)"].map(write));
-    assert!(rows(&site, "T --last 1 --writes 'current->value'")[0].contains(&at("received")));
+    needs::program("musl-gcc").require();
+    let ways =
+        [("gcc", ""), ("gcc", "--level syscall"), ("gcc -static", ""), ("musl-gcc", ""), ("musl-gcc -static", "")];
+    for (compiler, level) in ways {
+        let site = recorded(&format!("{compiler} -g -pthread"), "cases.c", &format!("{level} ./guest heap")).0;
+        let writes = ["2 (was 1)", "2 (was 2)", "3 (was 2)"].map(|values| format!("write current->value = {values}"));
+        assert_eq!(events(&site, "T --writes 'current->value'"), writes, "{compiler} {level}");
+        assert!(rows(&site, "T --last 1 --writes 'current->value'")[0].contains(&at("received")));
+    }
 }
 
 #[test(full)]

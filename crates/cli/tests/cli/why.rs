@@ -110,6 +110,24 @@ fn the_heap_of_a_static_program_is_known() {
 }
 
 #[test(full)]
+fn the_heap_of_musl_is_known() {
+    needs::program("musl-gcc").require();
+    for linking in ["", "-static"] {
+        let site = Site::new();
+        site.run(&format!(
+            "musl-gcc -g -O2 -w {linking} -DM_PERTURB=0 -Dmallopt=fmin -o guest \"$GUESTS\"/why/crashes.c"
+        ))
+        .expect_code(0);
+        for (case, end) in [("unmapped", "freed"), ("unwritten", "unwritten")] {
+            record(&site, &format!("./guest {case}"));
+            let answer = why(&site, "T");
+            assert_eq!(answer["chains"].as_array().unwrap().last().unwrap()["end"], end, "{case} {linking}: {answer}");
+            expect_marked_links(&answer, "crashes.c", case);
+        }
+    }
+}
+
+#[test(full)]
 fn heap_blocks_show_their_allocation_and_release() {
     check(&[
         ("freed", "bad_read", "freed"),

@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "any movement can fail with any `EngineError`")]
 
+pub mod allocator;
 pub mod arguments;
 pub mod attempts;
 pub mod auxv;

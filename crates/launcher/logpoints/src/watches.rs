@@ -4,6 +4,7 @@ use crate::error::Near;
 use crate::program::Program;
 use crate::{LogError, go_to_end};
 use relive_checkpoints::EngineError;
+use relive_checkpoints::allocator::Allocator;
 use relive_checkpoints::inspector::{Inspector, Sought};
 use relive_checkpoints::machine::{Halted, RSP};
 use relive_checkpoints::memory::Memory;
@@ -41,12 +42,6 @@ fn at_address(text: &str) -> Option<Located> {
     address.checked_add(size)?;
     let found = Found { storage: Storage::Memory(address), size, scalar: None };
     Some(Located { found, expression: Expression::untyped(address, size) })
-}
-
-/// The functions of glibc's allocator, if the process has them.
-fn heap_functions(program: &Program<'_>) -> Option<HeapFunctions> {
-    let address = |name| Some(program.symbols.exports(name).into_iter().find(|export| export.is_of_system)?.address);
-    HEAP_FUNCTIONS.iter().map(|(_, name)| address(name)).collect::<Option<Vec<u64>>>()?.try_into().ok()
 }
 
 /// From the allocation to the release of the last block around `address` before `end`.
@@ -160,10 +155,12 @@ impl Watched {
         inspector: &mut Inspector<'_>,
         paths: &[Path],
     ) -> Result<Vec<Self>, LogError> {
-        let heap = heap_functions(program);
-        inspector.set_heap_functions(heap.unwrap_or_default())?;
+        let find_heap = |program: &Program<'_>| Allocator::find(program.modules.iter()).map(|it| it.functions);
+        inspector.set_heap_functions(find_heap(program).unwrap_or_default())?;
         let at = go_to_end(inspector, program.query)?;
         program.refresh(inspector)?;
+        // At the syscall level a replay begins before libc is loaded.
+        let heap = find_heap(program);
         let halt = inspector.halt()?;
         let thread = *halt.threads.first().ok_or(EngineError::Unrepeatable)?;
         let end = End { at, thread, stack: program.unwind(&halt.memory, &thread) };

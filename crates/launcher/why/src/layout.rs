@@ -1,8 +1,7 @@
 //! The mappings and modules of the replayed process at one moment.
 
 use iced_x86::Register;
-use object::read::elf::ElfFile64;
-use object::{LittleEndian, Object, ObjectSymbol, ReadCache};
+use relive_checkpoints::allocator::{Allocator, symbols};
 use relive_checkpoints::inspector::Step;
 use relive_checkpoints::operands::Slot;
 use relive_debuginfo::frames::is_system_module;
@@ -13,7 +12,6 @@ use relive_languages::Language;
 use relive_processes::maps::Mapping;
 use relive_session::replay::Replayer;
 use relive_trace::control::debugger::history::{HEAP_FUNCTIONS, HeapFunction};
-use std::fs::File;
 use std::ops::Range;
 
 pub(crate) struct Layout {
@@ -22,7 +20,7 @@ pub(crate) struct Layout {
     pub(crate) code: Vec<RawModule>,
     pub(crate) unwinder: Unwinder,
     language: Option<Language>,
-    /// The addresses of [`HEAP_FUNCTIONS`], if the process has glibc.
+    /// The addresses of [`HEAP_FUNCTIONS`], if the process has the allocator of glibc or musl.
     pub(crate) heap_functions: Option<[u64; HEAP_FUNCTIONS.len()]>,
     /// The code of libc, if the replay steps through its allocator, as at the syscall level.
     stepped_libc: Vec<Range<u64>>,
@@ -35,18 +33,13 @@ impl Layout {
         let code = relive_analyses::logical::code_of(replayer, &mappings);
         let language = Language::of_modules(&code).map(|(language, _)| language);
         let manifest = &replayer.recording().manifest;
-        let has_heap_headers = !manifest.quirks().uses_own_heap && manifest.mpi.is_none();
         let unwinder = Unwinder::new(code.clone());
-        let mut layout = Self {
-            mappings,
-            language,
-            unwinder,
-            code,
-            heap_functions: None,
-            stepped_libc: Vec::new(),
-            has_heap_headers,
-        };
-        layout.heap_functions = layout.find_heap_functions();
+        let allocator = Allocator::find(code.iter().filter_map(|mapping| unwinder.module(mapping.start)));
+        let has_heap_headers =
+            !manifest.quirks().uses_own_heap && manifest.mpi.is_none() && allocator.is_none_or(|it| it.is_of_glibc);
+        let heap_functions = allocator.map(|it| it.functions);
+        let mut layout =
+            Self { mappings, language, unwinder, code, heap_functions, stepped_libc: Vec::new(), has_heap_headers };
         if replayer.recording().first_at_syscall_level().is_some() {
             layout.stepped_libc = layout.find_libc().unwrap_or_default();
         }
@@ -94,20 +87,8 @@ impl Layout {
         if self.is_go() { one.get(Register::R14) == other.get(Register::R14) } else { one.thread == other.thread }
     }
 
-    fn find_heap_functions(&self) -> Option<[u64; HEAP_FUNCTIONS.len()]> {
-        /// Only glibc's allocator has this function, and so its headers. A static program has it if it has `malloc`.
-        const OF_GLIBC: &str = "malloc_trim";
-        let is_libc = |module: &&RawModule| base_name(module.path()).starts_with("libc.so");
-        let libc = self.code.iter().find(is_libc).or(self.code.first())?;
-        let all =
-            self.functions(libc.start, |name| name == OF_GLIBC || HEAP_FUNCTIONS.iter().any(|known| known.1 == name));
-        all.iter().find(|(name, _)| name == OF_GLIBC)?;
-        let address = |wanted| all.iter().find(|(name, _)| name == wanted).map(|&(_, address)| address);
-        HEAP_FUNCTIONS.iter().map(|known| address(known.1)).collect::<Option<Vec<_>>>()?.try_into().ok()
-    }
-
     fn find_libc(&self) -> Option<Vec<Range<u64>>> {
-        let malloc = self.heap_functions?[0];
+        let malloc = self.heap_functions?[1];
         // A linker places a static libc last, and `__libc_start_main` first in it. Only its cold code stands before.
         let start = self.functions(malloc, |name| name == "__libc_start_main").first()?.1;
         let code = self.mapping(malloc)?.range.clone();
@@ -125,15 +106,7 @@ impl Layout {
 
     /// The mangled names and the addresses of the wanted symbols in the module around `address`.
     pub(crate) fn functions(&self, address: u64, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, u64)> {
-        let read = || {
-            let module = self.unwinder.module(address)?;
-            let contents = ReadCache::new(File::open(&module.file).ok()?);
-            let file = ElfFile64::<LittleEndian, _>::parse(&contents).ok()?;
-            let defined = file.symbols().chain(file.dynamic_symbols()).filter(ObjectSymbol::is_definition);
-            let named = defined.filter_map(|it| Some((it.name().ok()?, it.address().wrapping_add(module.bias))));
-            Some(named.filter(|(name, _)| is_wanted(name)).map(|(name, at)| (name.to_owned(), at)).collect())
-        };
-        read().unwrap_or_default()
+        self.unwinder.module(address).map_or_default(|module| symbols(module, is_wanted))
     }
 
     /// The code of the function around `address`, by its call frame information.
@@ -143,7 +116,8 @@ impl Layout {
 
     /// The function of the allocator that begins at `address`, perhaps after an `endbr64`.
     pub(crate) fn heap_function(&self, address: u64) -> Option<HeapFunction> {
-        let index = self.heap_functions?.iter().position(|&start| address == start || address == start + 4)?;
+        let index =
+            self.heap_functions?.iter().position(|&start| start != 0 && (address == start || address == start + 4))?;
         Some(HEAP_FUNCTIONS[index].0)
     }
 

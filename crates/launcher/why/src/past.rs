@@ -287,7 +287,11 @@ impl<'a> Past<'a> {
             return Ok(None);
         };
         let Some(call) = self.last_call(step, outside)? else { return Ok(None) };
-        let sought = Sought { instructions: functions.into(), since: call.at.clock, ..Sought::default() };
+        let sought = Sought {
+            instructions: functions.into_iter().filter(|&it| it != 0).collect(),
+            since: call.at.clock,
+            ..Sought::default()
+        };
         let mut later = *step;
         while let Some(entry) = self.last_execution_with(&later, sought.clone())?.filter(|it| it.at > call.at) {
             let stack = entry.get(Register::RSP);

@@ -63,7 +63,13 @@ pub trait Scheduler: Sync {
         false
     }
 
-    /// Whether `code` may have a breakpoint, or another point of the kind [`PointKind::Access`]. If not, translation is faster.
+    /// Whether `code` may have a breakpoint by a rule that depends only on its file. A saved cache may have those.
+    fn has_fixed_breakpoints(&self, code: &Range<u64>) -> bool {
+        let _ = code;
+        false
+    }
+
+    /// Whether `code` may have another breakpoint, or another point of the kind [`PointKind::Access`]. If not, translation is faster.
     fn names_instructions(&self, code: &Range<u64>) -> bool {
         let _ = code;
         true

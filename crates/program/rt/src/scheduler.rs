@@ -66,6 +66,7 @@ pub use hooks::install;
 pub use inspection::position_in_run;
 pub use perturbation::wakes_spuriously;
 pub(crate) use policy::has_option;
+pub(crate) use policy::is_chaotic;
 pub(crate) use recording::{request_point, request_point_at_event, request_stop};
 pub(crate) use replaying::{before_call, before_event, before_record_free_event, drop_switches, give_up_run};
 pub use replaying::{cancellation_begins, cancellation_unwound};

@@ -48,7 +48,7 @@ pub struct Hit {
 
 impl Sought {
     fn traps(&self) -> Traps {
-        let functions = self.heap.iter().flat_map(|(_, functions)| &functions[2..]);
+        let functions = self.heap.iter().flat_map(|(_, functions)| &functions[2..]).filter(|&&start| start != 0);
         let watch = |range: &Range<u64>| Watch {
             address: range.start,
             bytes: (range.end - range.start) as u32,

@@ -39,8 +39,10 @@ impl<H: Host, T: Tool> Translation<'_, '_, H, T> {
         let block = self.block;
         let mut run_start = block.start;
         let scheduler = self.params.host.scheduler();
-        let has_named =
-            scheduler.is_some_and(|it| it.has_points_at_stores() || it.names_instructions(&(block.start..block.end())));
+        let code = block.start..block.end();
+        let has_named = scheduler.is_some_and(|it| {
+            it.has_points_at_stores() || it.has_fixed_breakpoints(&code) || it.names_instructions(&code)
+        });
         for index in block.indices(has_named) {
             let instruction = &block.instructions()[index];
             let flow = block.flows()[index];

@@ -5,6 +5,7 @@
 //! code of the vDSO.
 
 use crate::state::level::is_syscall_level;
+use crate::upcalls::functions::points;
 use core::ffi::c_char;
 use core::ops::Range;
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -104,6 +105,11 @@ fn bytes_at(ip: u64) -> impl Iterator<Item = u8> {
 /// Whether a thread has stopped before a `pause`.
 pub(super) fn is_pause(ip: u64) -> bool {
     bytes_at(ip).take(2).eq([0xF3, 0x90])
+}
+
+/// Whether a thread has stopped before an atomic instruction or a function that is a point for it.
+pub(super) fn synchronises(ip: u64) -> bool {
+    is_atomic(ip) && !points::is_inside(ip) || points::is_entry(ip)
 }
 
 /// Whether a thread has stopped before a locked instruction, or an `xchg` with memory.

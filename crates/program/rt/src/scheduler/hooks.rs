@@ -12,6 +12,7 @@ use crate::state::level::is_syscall_level;
 use crate::state::thread::Thread;
 use crate::state::{control, log, opaque};
 use crate::tools::dbi;
+use crate::upcalls::functions::points;
 use core::ops::{Range, RangeInclusive};
 use core::sync::atomic::Ordering::Relaxed;
 use relive_dbi::{Cause, Context, Gpr, Pace, PointKind, Progress, Scheduler, SyscallAction};
@@ -81,7 +82,7 @@ impl Scheduler for Hooks {
         match kind {
             // A single step passes over a point, so a debugger would change the schedule.
             PointKind::Pause => !control::has_gdb_server(),
-            PointKind::Atomic => policy::is_chaotic(),
+            PointKind::Atomic => policy::is_chaotic() && !points::is_inside(address),
             PointKind::Access => policy::is_chaotic() && policy::is_named(address) || delaying::is_point(address),
         }
     }
@@ -91,6 +92,7 @@ impl Scheduler for Hooks {
         let names_calls = policy::has_strategy(strategy::DELAYED_ACCESS) || policy::has_strategy(strategy::RACE_ORDER);
         let is_delayed = names_calls && policy::is_named(address) || super::stalls::is_listed(address);
         debugger::is_breakpoint(address)
+            || points::is_entry(address)
             || (is_delayed || holds::is_site(address) || inspection::is_breakpoint(address))
                 && code::is_counted(address as usize)
     }
@@ -101,6 +103,10 @@ impl Scheduler for Hooks {
 
     fn has_points_at_stores(&self) -> bool {
         delaying::has_points()
+    }
+
+    fn has_fixed_breakpoints(&self, code: &Range<u64>) -> bool {
+        points::may_be_in(code)
     }
 
     fn names_instructions(&self, code: &Range<u64>) -> bool {

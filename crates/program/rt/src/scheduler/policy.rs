@@ -7,6 +7,7 @@
 use super::queue::Members;
 use super::{code, is_driven, script};
 use crate::state::control;
+use crate::upcalls::functions::points;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use relive_dbi::ordering::Decoded;
@@ -27,7 +28,7 @@ pub(super) fn chaos() -> &'static Chaos {
     &control::control_block().scheduler.chaos
 }
 
-pub(super) fn is_chaotic() -> bool {
+pub(crate) fn is_chaotic() -> bool {
     chaos().strategy.load(Relaxed) != strategy::ROUND_ROBIN
 }
 
@@ -193,7 +194,11 @@ pub(super) fn at_slice_end() -> Planned {
 
 fn place(context: &Context) -> u64 {
     // The stacks of all threads start at the same offset in a page, so that offset tells the callers of a wrapper apart.
-    context.ip ^ context.general[usize::from(Gpr::RSP.number())] << 52
+    let stack = context.general[usize::from(Gpr::RSP.number())];
+    // SAFETY: at the entry of a function the top of the stack is its return address.
+    let code =
+        if points::is_entry(context.ip) { unsafe { (stack as *const u64).read_unaligned() } } else { context.ip };
+    code ^ stack << 52
 }
 
 pub(super) fn after_wake(context: &Context) -> Option<Decision> {

@@ -24,7 +24,7 @@ const COMPILER_THREADS: [&[u8; 11]; 2] = [b"C1 Compiler", b"C2 Compiler"];
 /// The number of the countdown for the instruction at `ip`.
 pub(super) fn number_of(ip: u64) -> usize {
     let hash = random::output(ip) as usize;
-    if code::is_atomic(ip) {
+    if code::synchronises(ip) {
         hash % OF_SYNCHRONISATION
     } else {
         FIRST_OF_OTHERS + hash % (COUNTDOWNS - FIRST_OF_OTHERS)

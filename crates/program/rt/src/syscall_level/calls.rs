@@ -195,7 +195,7 @@ pub(super) fn pass_on(task: &Task, number: usize, arguments: &[usize; 6]) -> isi
         }
         sharing::release_killed();
     }
-    if row.order.is_some() && !is_replay() {
+    if row.order.is_some() && !is_replay() && !functions::points::is_internal_call(number) {
         scheduler::request_point(thread::current());
     }
     result

@@ -12,6 +12,7 @@ mod layout;
 mod mutexes;
 mod operations;
 mod past;
+pub(crate) mod points;
 mod static_libc;
 mod streams;
 mod symbols;
@@ -140,6 +141,9 @@ impl Open {
 pub(super) fn start(is_restored: bool) {
     STATE.lock().is_restored = is_restored;
     let is_wanted = control::event_log_path().is_some() || control::has_gdb_server() || are_accesses_wanted();
+    if !super::is_replay() && crate::scheduler::is_chaotic() {
+        points::want();
+    }
     IS_ON.store(super::is_replay() && is_wanted, Relaxed);
 }
 
@@ -362,6 +366,11 @@ pub(super) fn is_raw_call() -> bool {
     level::program_registers().is_some_and(|context| STATE.lock().symbols.is_raw_call(context.ip))
 }
 
+/// Whether the process has musl, if it has a libc.
+pub(crate) fn has_musl() -> bool {
+    level::is_syscall_level() && !STATE.lock().symbols.has_glibc()
+}
+
 /// Whether both addresses are in the code of one file.
 pub(crate) fn are_in_one_file(one: u64, other: u64) -> bool {
     STATE.lock().symbols.are_in_one_file(one, other)
@@ -396,7 +405,7 @@ pub(super) fn handler_returns() {
 
 /// Called after a system call that has changed mappings.
 pub(super) fn remapped(number: usize, &[address, length, protection, flags, ..]: &[usize; 6], result: isize) {
-    if !is_on() || !matches!(number, MMAP | MUNMAP) || result < 0 {
+    if !is_on() && !points::are_wanted() || !matches!(number, MMAP | MUNMAP) || result < 0 {
         return;
     }
     let start = if number == MMAP { result as u64 } else { address as u64 };

@@ -34,8 +34,6 @@ pub struct Export {
     pub address: u64,
     /// It is one of relive's interceptors.
     pub is_of_runtime: bool,
-    /// It belongs to the C or C++ library, or to the dynamic loader.
-    pub is_of_system: bool,
     /// The address is that of a resolver, which chooses the function for this processor.
     pub is_indirect: bool,
 }
@@ -270,7 +268,6 @@ impl Symbols {
                         found.push(Export {
                             address: symbol.address().wrapping_add(module.raw.bias),
                             is_of_runtime: module.is_runtime(),
-                            is_of_system: module.is_of_system(),
                             is_indirect: raw.st_type() == object::elf::STT_GNU_IFUNC,
                         });
                     }

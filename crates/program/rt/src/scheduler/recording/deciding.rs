@@ -15,10 +15,10 @@ use relive_trace::stalls::Kind;
 /// Whether the thread has stopped at a point whose countdown has run out.
 pub(super) fn takes_point(thread: &Thread, context: &Context, cause: Cause) -> bool {
     // A single step passes over points, so the cause of the stop does not show every atomic instruction.
-    let is_atomic = code::is_atomic(context.ip);
-    let has_countdown = is_atomic || cause == Cause::Point && !code::is_pause(context.ip);
+    let synchronises = code::synchronises(context.ip);
+    let has_countdown = synchronises || cause == Cause::Point && !code::is_pause(context.ip);
     let is_taken = has_countdown && sampling::takes_instruction(thread, context);
-    if is_taken && is_atomic {
+    if is_taken && synchronises {
         thread.serial.recording.script.has_synchronised.set(true);
     }
     is_taken
@@ -94,7 +94,7 @@ pub(super) fn decide_at_point(thread: &Thread, context: &Context) -> Decision {
         return Decision::Continue;
     }
     if !policy::is_adversarial() || !policy::is_named(context.ip) {
-        return if code::is_atomic(context.ip) {
+        return if code::synchronises(context.ip) {
             decide_at_synchronisation(thread, context)
         } else {
             Decision::Continue

@@ -1,6 +1,7 @@
 //! Finds the observed functions in the dynamic symbols and the symbol tables of the mapped files.
 
 use super::hand_overs::HandOver;
+use super::points;
 use super::table::{self, Function};
 use crate::gate::allocators;
 use crate::gate::observer::Interest;
@@ -41,6 +42,8 @@ const VARIABLES: [&[u8]; 4] = [b"_IO_2_1_stdin_", b"_IO_2_1_stdout_", b"_IO_2_1_
 struct Mapping {
     range: Range<u64>,
     is_libc: bool,
+    /// It is glibc's dynamic loader.
+    is_loader: bool,
 }
 
 pub(super) struct Symbols {
@@ -53,6 +56,8 @@ pub(super) struct Symbols {
     raw_call: Range<u64>,
     /// The path of libc, and what the dynamic loader has added to its addresses.
     libc: (Vec<u8>, u64),
+    /// One of the files is glibc, or has it.
+    has_glibc: bool,
     /// A file may have been mapped since the last search.
     is_stale: bool,
 }
@@ -63,8 +68,11 @@ fn overlaps(one: &Range<u64>, other: &Range<u64>) -> bool {
 
 /// Whether `path` names a shared libc or its dynamic loader.
 pub fn is_libc_file(path: &[u8]) -> bool {
-    let name = path.rsplit(|&byte| byte == b'/').next().unwrap_or_default();
-    LIBC_FILES.iter().any(|start| name.starts_with(start))
+    LIBC_FILES.iter().any(|start| file_name(path).starts_with(start))
+}
+
+fn file_name(path: &[u8]) -> &[u8] {
+    path.rsplit(|&byte| byte == b'/').next().unwrap_or_default()
 }
 
 pub(super) fn each_symbol_in(path: &[u8], prefixes: &[&[u8]], mut visit: impl FnMut(Symbol<'_>)) {
@@ -83,6 +91,7 @@ impl Symbols {
         variables: [0; _],
         raw_call: 0..0,
         libc: (Vec::new(), 0),
+        has_glibc: false,
         is_stale: true,
     };
 
@@ -104,7 +113,11 @@ impl Symbols {
         }
         let mut new = Vec::new();
         maps::each_file_of_code(|range, offset, path| {
-            let mapping = Mapping { range: range.start as u64..range.end as u64, is_libc: is_libc_file(path) };
+            let mapping = Mapping {
+                range: range.start as u64..range.end as u64,
+                is_libc: is_libc_file(path),
+                is_loader: file_name(path).starts_with(b"ld-linux"),
+            };
             if !is_own_code(range.start) && !self.mappings.iter().any(|known| overlaps(&known.range, &mapping.range)) {
                 new.push((mapping.clone(), offset, path.to_vec()));
                 self.mappings.push(mapping);
@@ -116,12 +129,16 @@ impl Symbols {
     }
 
     /// Adds the functions of the file at `path`, which is mapped from `offset` on.
-    fn search(&mut self, &Mapping { ref range, is_libc }: &Mapping, offset: usize, path: &[u8]) {
+    fn search(&mut self, &Mapping { ref range, is_libc, .. }: &Mapping, offset: usize, path: &[u8]) {
         // The first file of libc is the dynamic loader, which is there from the start.
         let is_static = !self.mappings.iter().any(|mapping| mapping.is_libc);
+        if points::are_wanted() && !is_libc && !is_static {
+            return;
+        }
+        let has_hand_overs = are_accesses_wanted() || points::are_wanted();
         // Only the event log needs to know when a mutex's memory is used anew.
         let of_allocators = if Interest::Operations.is_declared() { allocators::PREFIXES } else { &[] };
-        let of_races: &[&[u8]] = match (are_accesses_wanted(), is_libc || is_static) {
+        let of_races: &[&[u8]] = match (has_hand_overs, is_libc || is_static) {
             (false, _) => &[],
             (true, false) => &[b"_Unwind_ForcedUnwind"],
             (true, true) => &[b""],
@@ -145,11 +162,12 @@ impl Symbols {
             has_pthread |= matches!(name, b"pthread_create" | b"pthread_mutex_lock");
             has_allocator |= name == b"malloc" || allocators::MARKERS.contains(&name);
             let name = str::from_utf8(name).unwrap_or_default();
-            let allocator = allocators::Function::named(name).filter(|_| !of_allocators.is_empty());
-            let hand_over = HandOver::named(name).filter(|_| are_accesses_wanted());
+            let allocator = if of_allocators.is_empty() { None } else { allocators::Function::named(name) };
+            let hand_over = if has_hand_overs { HandOver::named(name) } else { None };
             let function = hand_over.map(Function::HandOver).or(Function::named(name));
             found.extend(function.or(allocator.map(Function::Allocator)).map(|it| (address, it)));
         });
+        self.has_glibc |= libc == Libc::Glibc;
         if !variables.is_empty() {
             self.libc = (path.to_vec(), bias);
         }
@@ -224,6 +242,15 @@ impl Symbols {
     pub(super) fn are_in_one_file(&mut self, one: u64, other: u64) -> bool {
         self.update();
         self.mapping(one).is_some_and(|mapping| mapping.range.contains(&other))
+    }
+
+    pub(super) fn has_glibc(&mut self) -> bool {
+        self.update();
+        self.has_glibc
+    }
+
+    pub(super) fn is_in_loader(&self, address: u64) -> bool {
+        self.mapping(address).is_some_and(|mapping| mapping.is_loader)
     }
 
     pub(super) fn is_code(&self, address: u64) -> bool {

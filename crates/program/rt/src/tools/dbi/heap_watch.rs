@@ -4,6 +4,8 @@
 //! compares the address with the block's bounds. Code before `malloc` saves the size, and code before each return from
 //! the file that implements `malloc` compares the address with the result.
 
+mod musl;
+
 use crate::state::{control, level};
 use crate::upcalls::functions;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -69,9 +71,9 @@ pub(super) fn instrument(site: &Site<'_>, insert: &mut Inserter<'_, '_>) {
         insert.code().store(tool_word(CALLER), work);
         insert.give_back(work);
     } else if stops_at(site.ip()) {
-        // glibc has the size of a block just before it. For relive's own heap the clean call looks it up.
-        let is_own = relive_heap::owns(ADDRESS.load(Relaxed) as *const u8);
-        check(insert, Gpr::RDI, (!is_own).then_some(Operand::at(Gpr::RDI, -8)));
+        // glibc has the size of a block just before it. For musl and relive's own heap the clean call looks it up.
+        let is_other = relive_heap::owns(ADDRESS.load(Relaxed) as *const u8) || functions::has_musl();
+        check(insert, Gpr::RDI, (!is_other).then_some(Operand::at(Gpr::RDI, -8)));
     } else if ADDRESS.load(Relaxed) != 0 && matches!(site.flow(), Flow::Return(_)) && is_of_malloc(site.ip()) {
         check(insert, Gpr::RAX, Some(tool_word(SIZE)));
     }
@@ -115,6 +117,9 @@ pub(crate) fn contains(block: u64, address: u64) -> bool {
         // SAFETY: the pointer is into the heap's mapped memory, and `usable` rejects one that is no block.
         return read_own_memory(block, &mut word) > 0
             && unsafe { relive_heap::usable(pointer) }.is_ok_and(|bytes| address - block < bytes as u64);
+    }
+    if functions::has_musl() {
+        return musl::end_of_slot(block).is_some_and(|end| address < end);
     }
     read_own_memory(block.wrapping_sub(HEADER_BYTES), &mut word);
     address - block < (u64::from_le_bytes(word) & !FLAG_BITS).saturating_sub(HEADER_BYTES)
