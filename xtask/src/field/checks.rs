@@ -207,6 +207,9 @@ fn judge_analysis(ended: &Ended) -> Verdict {
         Some(0) => Ok(format!("none, {:.1} s", ended.times.wall)),
         Some(FOUND) => Ok(format!("found, {:.1} s", ended.times.wall)),
         Some(125) if ended.stdout.starts_with(b"undecided; ") => Ok(format!("undecided, {:.1} s", ended.times.wall)),
+        Some(125) if says("in what was observed") && says("Not observed") => {
+            Ok(format!("incomplete, {:.1} s", ended.times.wall))
+        }
         _ => Err(fault("fails", ended)),
     }
 }

@@ -22,6 +22,11 @@ pub struct Allocator {
 }
 
 impl Allocator {
+    /// Whether a block may lie among a module's data. musl's dynamic loader gives it the rest of each writable page.
+    pub fn uses_modules(&self) -> bool {
+        !self.is_of_glibc
+    }
+
     /// Looks in the shared libc among these whole `modules`, or else in the first, which is then a static program.
     pub fn find<'a>(mut modules: impl Iterator<Item = &'a RawModule> + Clone) -> Option<Self> {
         let is_libc =

@@ -168,6 +168,10 @@ impl<'a> Program<'a> {
 
     /// The line to show for the instruction of `thread`: its own, or in a system library that of the call.
     pub(crate) fn place(&mut self, inspector: &mut Inspector<'_>, thread: &Thread) -> Result<Frame, EngineError> {
+        // A watch alone does not halt when a library is loaded.
+        if self.unwinder.module(thread.context[RIP]).is_none() {
+            self.refresh(inspector)?;
+        }
         if let Some(own) = self.symbols.frames(thread.context[RIP], false).into_iter().find(is_source)
             && !self.unwinder.is_in_runtime(thread.context[RIP])
         {

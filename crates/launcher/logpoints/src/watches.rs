@@ -155,22 +155,24 @@ impl Watched {
         inspector: &mut Inspector<'_>,
         paths: &[Path],
     ) -> Result<Vec<Self>, LogError> {
-        let find_heap = |program: &Program<'_>| Allocator::find(program.modules.iter()).map(|it| it.functions);
-        inspector.set_heap_functions(find_heap(program).unwrap_or_default())?;
+        inspector.set_heap_functions(Allocator::find(program.modules.iter()).map_or_default(|it| it.functions))?;
         let at = go_to_end(inspector, program.query)?;
         program.refresh(inspector)?;
         // At the syscall level a replay begins before libc is loaded.
-        let heap = find_heap(program);
+        let heap = Allocator::find(program.modules.iter());
         let halt = inspector.halt()?;
         let thread = *halt.threads.first().ok_or(EngineError::Unrepeatable)?;
         let end = End { at, thread, stack: program.unwind(&halt.memory, &thread) };
         let mut all =
             paths.iter().map(|path| end.locate(program, &halt.memory, path)).collect::<Result<Vec<_>, _>>()?;
-        for watched in all.iter_mut().filter(|watched| program.unwinder.module(watched.address).is_none()) {
-            if let Some(entry) = end.start_of_frame(program, watched.address) {
+        for watched in &mut all {
+            let is_in_module = program.unwinder.module(watched.address).is_some();
+            if !is_in_module && let Some(entry) = end.start_of_frame(program, watched.address) {
                 watched.life.start = inspector.last_hit(&entry, end.at)?.map_or(Moment::START, |hit| hit.stop.at);
-            } else if let Some(functions) = heap {
-                watched.life = life_of_block(inspector, watched.address, functions, end.at)?;
+            } else if let Some(heap) = heap
+                && (!is_in_module || heap.uses_modules())
+            {
+                watched.life = life_of_block(inspector, watched.address, heap.functions, end.at)?;
             }
         }
         Ok(all)

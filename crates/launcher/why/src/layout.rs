@@ -26,6 +26,7 @@ pub(crate) struct Layout {
     stepped_libc: Vec<Range<u64>>,
     /// Its blocks have glibc's headers. Those of relive's own heap have none.
     pub(crate) has_heap_headers: bool,
+    has_heap_in_modules: bool,
 }
 
 impl Layout {
@@ -37,9 +38,18 @@ impl Layout {
         let allocator = Allocator::find(code.iter().filter_map(|mapping| unwinder.module(mapping.start)));
         let has_heap_headers =
             !manifest.quirks().uses_own_heap && manifest.mpi.is_none() && allocator.is_none_or(|it| it.is_of_glibc);
+        let has_heap_in_modules = allocator.is_some_and(|it| it.uses_modules());
         let heap_functions = allocator.map(|it| it.functions);
-        let mut layout =
-            Self { mappings, language, unwinder, code, heap_functions, stepped_libc: Vec::new(), has_heap_headers };
+        let mut layout = Self {
+            mappings,
+            language,
+            unwinder,
+            code,
+            heap_functions,
+            stepped_libc: Vec::new(),
+            has_heap_headers,
+            has_heap_in_modules,
+        };
         if replayer.recording().first_at_syscall_level().is_some() {
             layout.stepped_libc = layout.find_libc().unwrap_or_default();
         }
@@ -182,6 +192,11 @@ impl Layout {
     }
 
     pub(crate) fn may_be_heap(&self, step: &Step, address: u64) -> bool {
-        self.heap_functions.is_some() && !self.is_on_stack(step, address) && self.unwinder.module(address).is_none()
+        self.heap_functions.is_some() && !self.is_on_stack(step, address) && !self.is_static_data(address)
+    }
+
+    /// Whether `address` is in a module, and so in no heap block.
+    pub(crate) fn is_static_data(&self, address: u64) -> bool {
+        !self.has_heap_in_modules && self.unwinder.module(address).is_some()
     }
 }

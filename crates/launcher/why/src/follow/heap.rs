@@ -48,7 +48,7 @@ pub(crate) fn add_release(past: &mut Past<'_>, chain: &mut RawChain, used: Momen
 /// written since. Returns the chain of that pointer if so.
 pub(crate) fn stale_pointer(past: &mut Past<'_>, chain: &RawChain) -> Result<Option<RawChain>, EngineError> {
     let read = chain.links.iter().find(|link| link.action == Action::Read && !link.is_local);
-    let Some(read) = read.filter(|read| past.layout.unwinder.module(read.slot.start).is_none()) else {
+    let Some(read) = read.filter(|read| !past.layout.is_static_data(read.slot.start)) else {
         return Ok(None);
     };
     let since = read.at.clock.saturating_sub(REUSE_TICKS);
