@@ -42,7 +42,7 @@ loopback. The runs are short, so the ratios of CPU time include relive's start-u
 | column | what is required |
 |---|---|
 | result | The recorded run has the exit status and the result of the native one. Its first replay reaches the end, with the same standard output; the lines of an MPI job may come in another order. Each gets {limit:?}. |
-| `races`, `locks` | The command says that it found something, or none, or that possible races are undecided. Whether a finding is real is not checked. |
+| `races`, `locks` | The command says that it found something, or none, that possible races are undecided, or that its analysis is incomplete. Whether a finding is real is not checked. |
 | gdb | gdb goes to the end of the first process, or of the process or rank that the workload names, and steps back by one instruction. |
 | `hunt` | `relive {HUNT}` makes at least one run, and none fails. After only one, `relive hunt -n 2` must pass too. The cell has the number of runs. |
 | in parallel | Rust, C++ and OpenMP programs are recorded {RECORDINGS} times with `--level atomics`, and the cell says how many of those replay. If `relive doctor` says that all atomic accesses are known, the program is called complete, and is recorded {RECORDINGS} more times while a thread for each processor spins. Then come the wall time of a recording and of its first replay, over the native one: in the workload's long size, with a filled cache, as medians of {TIMED_RUNS} runs. A program that is not complete is timed once, and without a replay. |

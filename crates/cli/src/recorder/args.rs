@@ -72,7 +72,7 @@ pub(crate) struct RecordArgs {
     /// serial: one thread runs at a time, and every context switch is recorded. Use it for programs with data
     /// races, atomics or custom locks. Implies --require-inputs.
     ///
-    /// syscall: as serial, but no function of libc is intercepted, so `relive races` does not work. auto and serial choose
+    /// syscall: as serial, but no function of libc is intercepted. auto and serial choose
     /// it for static, musl and Go programs. Use it when another level refuses a program. Implies --require-inputs.
     #[arg(long, value_name = "LEVEL", default_value = "auto", hide_possible_values = true)]
     pub(crate) level: Level,

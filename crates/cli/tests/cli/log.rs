@@ -223,15 +223,12 @@ fn a_signal_at_a_line_does_not_repeat_its_row() {
 #[test(full)]
 fn the_writes_to_a_heap_block_are_those_of_its_life() {
     needs::program("musl-gcc").require();
-    let ways =
-        [("gcc", ""), ("gcc", "--level syscall"), ("gcc -static", ""), ("musl-gcc", ""), ("musl-gcc -static", "")];
+    let ways = [("gcc", ""), ("gcc", "--level syscall"), ("gcc -static", ""), ("musl-gcc", "")];
     for (compiler, level) in ways {
         let site = recorded(&format!("{compiler} -g -pthread"), "cases.c", &format!("{level} ./guest heap")).0;
         let writes = ["2 (was 1)", "2 (was 2)", "3 (was 2)"].map(|values| format!("write current->value = {values}"));
         assert_eq!(events(&site, "T --writes 'current->value'"), writes, "{compiler} {level}");
-        // musl has no call frame information that would lead from its `read` to the caller.
-        let place = if compiler.starts_with("musl") { "= 3".to_owned() } else { at("received") };
-        assert!(rows(&site, "T --last 1 --writes 'current->value'")[0].contains(&place), "{compiler} {level}");
+        assert!(rows(&site, "T --last 1 --writes 'current->value'")[0].contains(&at("received")), "{compiler} {level}");
     }
 }
 

@@ -6,6 +6,7 @@
 //!
 //! A stack ends where its next frame can't be determined.
 
+mod epilogue;
 mod frames;
 mod machine;
 mod modules;

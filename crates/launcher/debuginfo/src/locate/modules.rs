@@ -1,6 +1,7 @@
 //! Expands the code mappings that a process reported to whole, deduplicated modules. Unwinding needs their code ranges.
 //! Symbolization needs their full extent, because variables lie outside the code mapping.
 
+use super::epilogue::Epilogue;
 use super::signal;
 use super::tables::Tables;
 use crate::code::CodeFile;
@@ -38,6 +39,7 @@ pub(super) struct Module {
     contents: OnceCell<Option<CodeFile>>,
     /// Cached results of [`Module::undescribed`].
     undescribed: RefCell<HashMap<u64, Option<Undescribed>>>,
+    epilogues: RefCell<HashMap<u64, Option<Epilogue>>>,
 }
 
 /// Code that has no call frame information, and that unwinders recognise by its bytes.
@@ -109,6 +111,7 @@ impl Module {
             contents: OnceCell::new(),
             is_runtime: OnceCell::new(),
             undescribed: RefCell::default(),
+            epilogues: RefCell::default(),
         }
     }
 
@@ -135,11 +138,21 @@ impl Module {
         self.go.get_or_init(|| GoTables::open(self.file.as_deref()?)).as_ref()
     }
 
-    /// Whether a direct call, or one through the GOT, ends at `address` of the process.
+    fn contents(&self) -> Option<&CodeFile> {
+        self.contents.get_or_init(|| CodeFile::open(self.file.as_deref()?)).as_ref()
+    }
+
+    /// Whether a call ends at `address` of the process.
     pub(super) fn has_call_before(&self, address: u64) -> bool {
-        let file = self.contents.get_or_init(|| CodeFile::open(self.file.as_deref()?)).as_ref();
-        let bytes = file.and_then(|file| file.bytes(address.wrapping_sub(self.raw.bias).checked_sub(6)?, 2));
-        matches!(bytes.as_deref(), Some([_, 0xE8] | [0xFF, 0x15]))
+        let end = address.wrapping_sub(self.raw.bias);
+        let mut before = (2..=7).filter_map(|bytes| self.contents()?.instruction(end.checked_sub(bytes)?));
+        before.any(|it| it.next_ip() == end && it.mnemonic() == iced_x86::Mnemonic::Call)
+    }
+
+    /// The way to a return from `address` of the process.
+    pub(super) fn epilogue(&self, address: u64) -> Option<Epilogue> {
+        let find = || Epilogue::find(self.contents()?, address.wrapping_sub(self.raw.bias));
+        self.epilogues.borrow_mut().entry(address).or_insert_with(find).clone()
     }
 
     /// Recognises the code at the file address `address` by its bytes, if it has no call frame information.
@@ -147,7 +160,7 @@ impl Module {
         if self.tables()?.find(address).is_some() {
             return None;
         }
-        let file = self.contents.get_or_init(|| CodeFile::open(self.file.as_deref()?)).as_ref()?;
+        let file = self.contents()?;
         let recognise = || {
             let is =
                 |at: Option<u64>, bytes: &[u8]| at.and_then(|at| file.bytes(at, bytes.len())).as_deref() == Some(bytes);

@@ -4,7 +4,7 @@
 //! snapshot, or where the next frame could only be guessed.
 
 use super::machine::{Memory, Registers};
-use super::modules::{Modules, Undescribed};
+use super::modules::{Module, Modules, Undescribed};
 use super::signal;
 use super::stubs::stepped_over;
 use super::tables::Caller;
@@ -77,16 +77,20 @@ fn caller(modules: &Modules, registers: &Registers, exact: bool, memory: Memory<
     let tables = module.tables().and_then(|tables| Some((tables, tables.find(address)?)));
     match tables {
         Some((tables, entry)) => tables.caller(entry, address, registers, memory),
-        // musl has no call frame information. A thread is mostly seen at the entry of its functions, or in `memcpy`.
-        None if exact && has_pushed_nothing(modules, registers, memory) => leaf(registers, memory),
-        None => by_frame_pointer(registers, memory),
+        None => by_epilogue(modules, module, registers, memory).or_else(|| by_frame_pointer(registers, memory)),
     }
 }
 
-/// Whether the top word of the stack is a return address.
-fn has_pushed_nothing(modules: &Modules, registers: &Registers, memory: Memory<'_>) -> bool {
-    let top = registers.get(Registers::RSP).and_then(|slot| memory.word(slot));
-    top.is_some_and(|word| modules.with_code(word).is_some_and(|module| module.has_call_before(word)))
+/// Unwinds code without call frame information as it will itself. Fails unless that leads to the end of a call.
+fn by_epilogue(modules: &Modules, module: &Module, registers: &Registers, memory: Memory<'_>) -> Option<Caller> {
+    let (epilogue, stack) = (module.epilogue(registers.get(Registers::RIP)?)?, registers.get(Registers::RSP)?);
+    let mut at_return = registers.callee_saved();
+    at_return.set(Registers::RSP, stack.checked_add_signed(epilogue.depth));
+    for (number, offset) in epilogue.restored {
+        at_return.set(number, memory.word(stack.wrapping_add_signed(offset)));
+    }
+    let returns_to = memory.word(at_return.get(Registers::RSP)?)?;
+    modules.with_code(returns_to)?.has_call_before(returns_to).then(|| leaf(&at_return, memory))?
 }
 
 /// Unwinds a Go function, which preserves no registers.
