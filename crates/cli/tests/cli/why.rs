@@ -110,6 +110,16 @@ fn the_heap_of_a_static_program_is_known() {
 }
 
 #[test(full)]
+fn a_pointer_is_followed_through_the_registers_that_free_saves() {
+    let site = Site::new();
+    site.write("big.c", "#include <stdlib.h>\nint main(void) { volatile char *block = malloc(1 << 20); free((void *)block); return block[9000]; }\n");
+    site.run("gcc -w -g -O1 -fno-builtin big.c").expect_code(0);
+    record(&site, "--level syscall ./a.out");
+    let answer = why(&site, "T");
+    assert_eq!(answer["chains"].as_array().unwrap().last().unwrap()["end"], "freed", "{answer}");
+}
+
+#[test(full)]
 fn the_heap_of_musl_is_known() {
     needs::program("musl-gcc").require();
     for linking in ["", "-static"] {

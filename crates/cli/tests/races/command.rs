@@ -5,6 +5,7 @@
 
 mod files;
 mod gaps;
+mod linking;
 mod programs;
 mod restricted;
 

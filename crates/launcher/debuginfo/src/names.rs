@@ -145,6 +145,7 @@ struct Parsed {
     code: OnceCell<Code>,
     has_atomics: OnceCell<bool>,
     has_rust: OnceCell<bool>,
+    static_libc: OnceCell<Option<u64>>,
     units: RefCell<BTreeMap<usize, Option<Rc<SourceUnit>>>>,
 }
 
@@ -258,7 +259,8 @@ impl Symbols {
             frames = frame::from_dwarf(image, &base, declarations);
         }
         if frames.is_empty() {
-            frames.push(base);
+            let libc = module.parsed.static_libc.get_or_init(|| image.start_of_static_libc());
+            frames.push(Frame { is_standard: libc.is_some_and(|start| start <= offset), ..base });
         }
         if let (Some(last), Some(symbol)) = (frames.last_mut(), symbol) {
             last.function.get_or_insert_with(|| demangle(&symbol.name));

@@ -252,7 +252,11 @@ impl<'a> Past<'a> {
             }
             self.written_by = hit.stop.at;
             let Some(store) = self.step_before(hit.stop.thread, hit.stop.at)? else { return Ok(Writer::Unknown) };
-            if let Some(store) = self.allocator_call(&store)? {
+            // The allocator saves its caller's registers like any function.
+            let saves = store.instruction.mnemonic() == Mnemonic::Push
+                && self.layout.is_in_stepped_libc(store.at.ip)
+                && self.layout.is_on_stack(&store, slot.start);
+            if !saves && let Some(store) = self.allocator_call(&store)? {
                 // The allocator keeps its lists in blocks that were freed earlier.
                 let freed = self.heap_call(slot.start, step.at, 0)?.filter(HeapCall::frees);
                 return Ok(freed.map_or(Writer::Outside(store), Writer::Heap));

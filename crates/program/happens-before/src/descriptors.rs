@@ -204,6 +204,7 @@ impl Descriptors {
 #[cfg(test)]
 mod tests {
     use super::{Channel, Descriptors};
+    use alloc::vec::Vec;
 
     fn orders(descriptors: &Descriptors, written: u32, read: u32) -> bool {
         let released: Vec<_> = descriptors.channel(written).released().collect();

@@ -4,6 +4,7 @@ mod calls;
 mod constants;
 mod objects;
 mod observed;
+mod static_streams;
 
 pub(crate) use objects::uses_object;
 pub(crate) use observed::{

@@ -118,6 +118,14 @@ impl Image {
     }
 
     /// The thread-local object that contains this offset of the TLS block.
+    /// Where libc's code begins, if this is a static program. A linker places it last.
+    pub(super) fn start_of_static_libc(&self) -> Option<u64> {
+        let find =
+            |is_it: fn(&str) -> bool| self.all_functions().iter().find(|it| is_it(&it.name)).map(|it| it.address);
+        let start = find(|name| name.starts_with("__libc_start_main"))?;
+        (find(|name| name == "main")? < start).then_some(start)
+    }
+
     pub(super) fn thread_local(&self, offset: u64) -> Option<&Symbol> {
         self.thread_locals.find(offset)
     }

@@ -6,6 +6,7 @@
 //! purpose (`memcpy`, `strlen`, the members of `std::string` and the like).
 
 use super::calls;
+use super::static_streams::StaticStreams;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ffi::CStr;
@@ -143,12 +144,18 @@ struct Known {
     functions: Vec<(Range<u64>, Counted)>,
     /// The start and end of each of the [`CONTAINER_FUNCTIONS`], once they have been looked up.
     containers: Option<BTreeMap<u64, u64>>,
+    streams: StaticStreams,
 }
 
 const PAGE_BITS: u32 = relive_sys::linux::constants::PAGE.ilog2();
 
-static KNOWN: Lock<Known> =
-    Lock::new(Known { files: Vec::new(), anonymous_pages: BTreeSet::new(), functions: Vec::new(), containers: None });
+static KNOWN: Lock<Known> = Lock::new(Known {
+    files: Vec::new(),
+    anonymous_pages: BTreeSet::new(),
+    functions: Vec::new(),
+    containers: None,
+    streams: StaticStreams::NONE,
+});
 
 /// Looks the functions up, once, before anything is instrumented.
 pub(super) fn look_up() {
@@ -208,6 +215,11 @@ impl Known {
         range.contains(&ip).then_some(*counted)
     }
 
+    fn is_of_static_streams(&mut self, ip: u64) -> bool {
+        let file = self.files.get(self.files.partition_point(|(range, _)| range.end <= ip));
+        file.is_some_and(|(range, _)| range.contains(&ip) && self.streams.contain(range.start, ip))
+    }
+
     fn is_of_container(&mut self, ip: u64) -> bool {
         is_of_cxx_runtime(ip)
             && self.containers.get_or_insert_with(find_containers).range(..=ip).next_back().is_some_and(|it| ip < *it.1)
@@ -239,13 +251,17 @@ pub(super) fn is_observed(ip: u64) -> bool {
     let ip = original.map_or(ip, |pc| pc as u64);
     let mut known = KNOWN.lock();
     let known = &mut *known;
-    known.counts(ip) || LIBM.code().contains(&ip) || known.function(ip).is_some() || known.is_of_container(ip)
+    known.counts(ip) && !known.is_of_static_streams(ip)
+        || LIBM.code().contains(&ip)
+        || known.function(ip).is_some()
+        || known.is_of_container(ip)
 }
 
 /// Forgets what is cached about a range, because something new was mapped there.
 pub(super) fn forget(range: &Range<u64>) {
     let mut known = KNOWN.lock();
     known.files.retain(|(file, _)| file.end <= range.start || range.end <= file.start);
+    known.streams.forget(range);
     if range.start < CXX_RUNTIME.code().end && CXX_RUNTIME.code().start < range.end {
         known.containers = None;
     }

@@ -196,8 +196,8 @@ fn place(context: &Context) -> u64 {
     // The stacks of all threads start at the same offset in a page, so that offset tells the callers of a wrapper apart.
     let stack = context.general[usize::from(Gpr::RSP.number())];
     // SAFETY: at the entry of a function the top of the stack is its return address.
-    let code =
-        if points::is_entry(context.ip) { unsafe { (stack as *const u64).read_unaligned() } } else { context.ip };
+    let caller = || unsafe { (stack as *const u64).read_unaligned() };
+    let code = if points::is_entry(context.ip) { caller() } else { context.ip };
     code ^ stack << 52
 }
 
