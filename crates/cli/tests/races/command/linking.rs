@@ -45,4 +45,6 @@ fn a_static_program_is_reported_by_its_own_lines() {
     for words in ["release() freeing.c:3 frees", "thread created by thread 0 at main() freeing.c:7"] {
         assert!(report.contains(words), "{words}: {report}");
     }
+    std::fs::write(sandbox.path("known"), "race_top:^release$").unwrap();
+    assert_eq!(sandbox.relive(["races", "-q", "--suppressions", "known"]).status, Some(0));
 }

@@ -8,6 +8,7 @@
 //! repeated with the synchronisation variables that it has found.
 
 use super::Detector;
+use super::library_internal::loads_openmp_late;
 use super::scratch::{Scratch, take_result_files};
 use super::{Pass, WatchedLines, reached_end};
 use relive_race_reports::raw::RawUnobserved;
@@ -88,12 +89,13 @@ impl Detector {
         if known.follows_atomics {
             folder.answer_queries(&self.replayer).map_err(ReplayError::Races)?;
         }
-        // Each speculation assumes that most accesses are ordered.
-        let wanted = if self.replayer.instrument().flags & flag::IGNORES_LOCKS == 0 {
-            flag::RACES
-        } else {
-            flag::RACES | flag::EACH_READ
-        };
+        // Each speculation assumes that most accesses are ordered, and that a thread runs no tasks.
+        let wanted =
+            if self.replayer.instrument().flags & flag::IGNORES_LOCKS == 0 && !loads_openmp_late(&self.replayer) {
+                flag::RACES
+            } else {
+                flag::RACES | flag::EACH_READ
+            };
         for (pass, flags) in [(Pass::Detection, 0), (Pass::Misspeculated, 0), (Pass::EachRead, flag::EACH_READ)] {
             on_pass(pass);
             let replayed = self.pass(wanted | flags, folder.path(), 0, on_pass)?;

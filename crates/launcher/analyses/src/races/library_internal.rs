@@ -8,8 +8,12 @@
 //! creates and destroys teams of threads with unsynchronised plain loads and stores, which the program's author cannot
 //! fix.
 
+use relive_debuginfo::names::base_name;
 use relive_debuginfo::stacks::RawModule;
 use relive_race_reports::raw::{RawAccess, RawRace, RawUnobserved};
+use relive_session::replay::Replayer;
+use relive_store::saved_files;
+use std::path::Path;
 
 /// The file name prefixes of glibc, musl and their dynamic loaders.
 const RUNTIME: &[&str] = &["libc.so", "libc-2", "ld-linux", "ld-2", "ld-musl", "libc.musl"];
@@ -44,6 +48,13 @@ pub(super) fn owner(race: &RawRace, modules: &[RawModule]) -> Option<Library> {
         _ => is_own(RUNTIME),
     };
     is_c.then_some(Library::C)
+}
+
+/// Whether a process may load an OpenMP runtime after the detector has started, as each does at the syscall level.
+pub(super) fn loads_openmp_late(replayer: &Replayer) -> bool {
+    let is_openmp = |path: &Path| OPENMP.iter().any(|start| base_name(&path.to_string_lossy()).starts_with(start));
+    replayer.recording().first_at_syscall_level().is_some()
+        && saved_files::binaries(replayer.folder(), replayer.recording()).iter().any(|(path, _)| is_openmp(path))
 }
 
 /// Adds the number of filtered races of each library to `unobserved`.

@@ -5,7 +5,7 @@ use crate::classify::{Class, Classifier, LoadUse};
 use crate::raw::{
     AccessKind, NO_THREAD, RaceKind, RawAccess, RawBlock, RawLock, RawOrigin, RawRace, RawReport, RawSync, RawThread,
 };
-use relive_debuginfo::frames::user_frame;
+use relive_debuginfo::frames::{is_system, user_frame};
 use relive_debuginfo::names::{Frame, Local, Symbols, Typed};
 use relive_debuginfo::stacks::RawStack;
 
@@ -96,7 +96,15 @@ impl<'a> Namer<'a> {
     }
 
     fn access(&self, raw: &RawAccess) -> Access {
-        let stack = self.symbols().stack(&raw.stack);
+        let mut stack = self.symbols().stack(&raw.stack);
+        // At the syscall level `free` is seen at its entry. Without that frame, a `race_top` rule means the same at each level.
+        if raw.kind == AccessKind::Free
+            && let [top, _, ..] = &stack[..]
+            && top.function_offset == Some(0)
+            && is_system(top)
+        {
+            stack.remove(0);
+        }
         let pc = raw.stack.addresses.first().copied().unwrap_or(0);
         let is_move = matches!(raw.kind, AccessKind::Read | AccessKind::Write) && raw.stack.exact.contains(&0);
         let class = if is_move {
