@@ -215,9 +215,13 @@ fn gdb_stops_in_that_iteration_at_the_syscall_level() {
     let source = ROUND.replace("*cell += 1;", locks);
     let said = gdb_output(&Sandbox::new(), &source, "--level=syscall", &[], &["print round"]);
     assert_eq!(said.matches(" = 57\n").count(), 2, "{said}");
-    let both = gdb_output(&Sandbox::new(), FREED, "--level=syscall", &[], &["bt", "info locals"]);
-    assert_contains(&both, "n = 7");
-    assert_contains(&both, "other (argument=");
+    let uses_mutex = "pthread_mutex_trylock((void *)blocks[k])";
+    for call in ["free((void *)blocks[k])", uses_mutex, "fwrite((void *)blocks[k], 1, 1, stderr)"] {
+        let source = FREED.replace("free((void *)blocks[7])", &format!("for (int k = 0; k < 10; k++) {call}"));
+        let source = source.replace("for (int n = 0; n < 10; n++) *blocks[n] = n", "*blocks[7] = 0");
+        let source = format!("#include <stdio.h>\n{}", source.replace("malloc(sizeof(long))", "calloc(1, 64)"));
+        assert_contains(&gdb_output(&Sandbox::new(), &source, "--level=syscall", &[], &["bt -full 2"]), "k = 7");
+    }
 }
 
 /// Checks that gdb stops both threads of [`LONG`] in their racing iterations, without counting breakpoint hits itself.

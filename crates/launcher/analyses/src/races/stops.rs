@@ -7,7 +7,7 @@ use super::Detector;
 use super::saved::{AccessSite, SavedRace, SavedRaces, pc_of};
 use super::scratch::Scratch;
 use relive_checkpoints::race_stops::RaceStops;
-use relive_race_reports::raw::{RawAccess, RawRace, RawReport};
+use relive_race_reports::raw::{AccessKind, RawAccess, RawRace, RawReport};
 use relive_session::replay::{Ending, ReplayError, Replayer};
 use relive_trace::control::{STOPS, Stop, flag};
 
@@ -73,8 +73,9 @@ fn stops(raw: &RawRace, race: &SavedRace) -> Option<[Stop; STOPS]> {
         // If both accesses have the same instruction, there is only one counter.
         let first = race.sites.iter().position(|place| place.counted == counted).unwrap_or(number);
         let count = access.count_since_event >> (32 * first) & u64::from(u32::MAX);
-        // The hit that follows the access had not been counted at the time of the access.
-        let count = count + u64::from(stops_after_call(access, instruction));
+        // A hit that follows the access had not been counted at that time. Neither had the entry of a hooked `free`.
+        let is_hooked = access.kind == AccessKind::Free && access.stack.exact.contains(&0);
+        let count = count + u64::from(is_hooked || stops_after_call(access, instruction));
         Stop { thread: u64::from(access.thread) + 1, event: access.event, instruction, counted, count }
     };
     Some([stop(first, order[0]), stop(second, order[1])])

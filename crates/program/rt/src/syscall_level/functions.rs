@@ -118,9 +118,22 @@ impl Call {
         stack <= self.entry.general[RSP] && word_at(self.entry.general[RSP]) == self.returns_to
     }
 
+    /// The address of the call instruction, at which a debugger can stop. For a rare encoding it is that of its last byte.
+    fn instruction(&self) -> u64 {
+        // SAFETY: these bytes are code, which does not begin with a call.
+        let bytes = match unsafe { ((self.returns_to - 6) as *const [u8; 6]).read() } {
+            [0xFF, 0x15, ..] => 6,
+            [_, 0xE8, ..] => 5,
+            [.., 0x41, 0xFF, 0xD0..=0xD7] => 3,
+            [.., 0xFF, 0xD0..=0xD7] => 2,
+            _ => 1,
+        };
+        self.returns_to - bytes
+    }
+
     /// Runs `report` with the caller's registers as those of the program, which makes the call its place.
     fn at_caller(&self, report: impl FnOnce()) {
-        let mut caller = Context { ip: self.returns_to - 1, ..self.entry };
+        let mut caller = Context { ip: self.instruction(), ..self.entry };
         caller.general[RSP] += size_of::<u64>() as u64;
         level::with_program_registers(caller, report);
     }
