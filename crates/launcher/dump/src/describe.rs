@@ -6,7 +6,7 @@ use relive_processes::launch::supervise::Outcome;
 use relive_store::ring::Stale;
 use relive_trace::layout::stop;
 use relive_trace::library::Part;
-use relive_trace::manifest::{self, FileEntry, Hang, Manifest, State};
+use relive_trace::manifest::{self, Hang, Manifest, State};
 use relive_trace::recording::{End, Recording};
 
 /// How the recording ended, in a few words.
@@ -53,9 +53,8 @@ pub fn why_it_ends(recording: &Recording, outcome: Option<Outcome>) -> String {
         End::Stopped { reason, .. } => Some(reason),
         _ => None,
     });
-    let lacks = |file: &FileEntry| recording.process(file.process).is_none();
     match (stopped, outcome) {
-        (None, Some(Outcome::Exited(_))) if recording.manifest.files.iter().any(lacks) => {
+        (None, Some(Outcome::Exited(_))) if recording.has_empty_file() => {
             "one of its processes had no space for its trace file, or could not open it".to_owned()
         }
         (Some(stop::CLOSED), None) if recording.manifest.outcome.or(recording.manifest.dropped_outcome).is_none() => {

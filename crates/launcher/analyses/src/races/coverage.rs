@@ -24,9 +24,6 @@ pub fn broken_off(recording: &Recording) -> Option<BrokenOff> {
     // The earliest stop cuts the whole recording.
     let first = stops.min_by_key(|&(clock, reason)| (clock, reason != stop::LIMIT));
     let manifest = &recording.manifest;
-    // An older trace does not distinguish a lost process from one that was killed at its start.
-    let has_empty_file = || manifest.files.iter().any(|file| recording.process(file.process).is_none());
-    let lacks_process = manifest.lost_processes > 0 || manifest.quirks().lacks_cut_off && has_empty_file();
     let why = match first.map(|(_, reason)| reason) {
         Some(stop::LIMIT) => return None,
         Some(stop::NO_SPACE) => "the disk was full",
@@ -35,7 +32,7 @@ pub fn broken_off(recording: &Recording) -> Option<BrokenOff> {
         Some(stop::CLOSED) => "a process went on after the first one had ended",
         Some(reason) => stop::resource_limit(reason).unwrap_or("the program did something that can't be recorded"),
         None if manifest.state == State::Unfinished => "the recorder did not finish the trace",
-        None if lacks_process => "a process could not begin its trace",
+        None if recording.lacks_process() => "a process could not begin its trace",
         None => return None,
     };
     Some(BrokenOff {

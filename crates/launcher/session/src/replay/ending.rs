@@ -409,8 +409,7 @@ impl Run<'_> {
     /// Whether some process is missing from the trace because there was no space even for its header. A thread that
     /// waits for one of its events waits for ever.
     fn lacks_processes(&self) -> bool {
-        let recording = self.replayer.recording();
-        recording.manifest.files.iter().any(|file| recording.process(file.process).is_none())
+        self.replayer.recording().has_empty_file()
     }
 
     fn is_cut(&self) -> bool {
