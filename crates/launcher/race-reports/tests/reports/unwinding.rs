@@ -164,6 +164,9 @@ fn what_compilers_leave_out_is_found_elsewhere_or_not_at_all() {
     }
     let output = Program::new("bare.c").flags(&["-O1"]).run();
     let (found, _) = output.stacks().next().expect("a stack");
+    assert_eq!(names(&output, found).into_iter().map(|name| name.0).collect::<Vec<_>>(), ["take", "bare", "main"]);
+    let output = Program::new("bare.c").flags(&["-O1", "-DCOMPUTED"]).run();
+    let (found, _) = output.stacks().next().expect("a stack");
     assert_eq!(names(&output, found).into_iter().map(|name| name.0).collect::<Vec<_>>(), ["take", "bare"]);
     assert_eq!(found.addresses.len(), 2, "nothing is guessed");
 }

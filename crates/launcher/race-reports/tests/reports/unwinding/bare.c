@@ -1,4 +1,5 @@
-/* A function of which nothing is said, and whose frame pointer is none. */
+/* A function of which nothing is said, and whose frame pointer is none. With COMPUTED, its code does not show the size of
+ * its frame either. */
 #include "report.h"
 
 void bare(void);
@@ -8,6 +9,10 @@ __asm__(".text\n"
         "push %rbp\n"
         "mov $0x7777, %ebp\n"
         "call take\n"
+#ifdef COMPUTED
+        "mov %rsp, %rax\n"
+        "mov %rax, %rsp\n"
+#endif
         "pop %rbp\n"
         "ret\n"
         ".size bare, .-bare\n");
