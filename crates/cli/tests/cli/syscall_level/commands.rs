@@ -39,7 +39,7 @@ fn at_race_works_at_this_level_and_beside_it() {
     );
     expect(&site, "relive record -q --level syscall -o all ./q", 0, &[]);
     let gdb = "--gdb --gdb-batch --at-race 1";
-    expect(&site, &format!("relive replay mixed {gdb}"), 0, &["add"]);
+    expect(&site, &format!("relive replay mixed {gdb}"), 0, &["lost (who="]);
     expect(&site, &format!("relive replay all {gdb}"), 0, &["add"]);
 }
 
@@ -53,7 +53,7 @@ fn races_never_calls_a_stripped_static_program_clean() {
         let command = format!("relive races -q --format {format} t 2> /dev/null");
         expect(&site, &command, 125, &["the program p, which is static and has no symbols of libc"]);
     }
-    expect(&site, "relive hunt --races -n 3 ./p", 125, &["has no symbols of libc"]);
+    expect(&site, "relive hunt --races -n 3 ./p", 125, &["did not finish", "relive races --live"]);
 }
 
 #[test(full)]
