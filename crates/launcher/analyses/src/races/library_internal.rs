@@ -10,13 +10,15 @@
 
 use relive_debuginfo::names::base_name;
 use relive_debuginfo::stacks::RawModule;
-use relive_race_reports::raw::{RawAccess, RawRace, RawUnobserved};
+use relive_race_reports::raw::{AccessKind, RawAccess, RawRace, RawUnobserved};
 use relive_session::replay::Replayer;
 use relive_store::saved_files;
 use std::path::Path;
 
 /// The file name prefixes of glibc, musl and their dynamic loaders.
 const RUNTIME: &[&str] = &["libc.so", "libc-2", "ld-linux", "ld-2", "ld-musl", "libc.musl"];
+/// Those of glibc's dynamic loader alone.
+const LOADER: &[&str] = &["ld-linux", "ld-2"];
 /// The file name prefixes of the OpenMP runtimes of GCC, Clang and Intel.
 const OPENMP: &[&str] = &["libgomp.so", "libgomp-", "libomp.so", "libomp5", "libiomp5"];
 
@@ -40,6 +42,13 @@ pub(super) fn owner(race: &RawRace, modules: &[RawModule]) -> Option<Library> {
     };
     if race.accesses.iter().all(by_openmp) && is_own(OPENMP) {
         return Some(Library::OpenMp);
+    }
+    // The loader's blocks are a thread's table of thread-local storage, and that storage. Whichever thread reuses or drops the stack of
+    // an ended thread frees them, under a lock of libc.
+    let is_of_loader =
+        race.block.iter().flat_map(|block| block.allocated.stack.addresses.iter().take(2)).any(|&by| of(by, LOADER));
+    if is_of_loader && race.accesses.iter().any(|access| access.kind == AccessKind::Free) {
+        return Some(Library::C);
     }
     let is_c = match race.accesses.iter().filter(|access| is_libc_internal(access, modules)).count() {
         0 => false,
