@@ -117,4 +117,6 @@ quirks! {
     may_keep_failed_lookup before 20,
     /// Only the syscall level applies seccomp filters, and only until `execve`. It accepts some that the kernel rejects.
     loses_seccomp_filters before 21,
+    /// The vDSO of the syscall level has no section headers.
+    has_vdso_without_sections before 21,
 }

@@ -101,3 +101,18 @@ fn a_thread_that_crashes_while_the_process_exits_replays() {
         }
     }
 }
+
+#[test(full)]
+fn the_vdso_has_sections() {
+    prints(&static_guest("vdso_sections"), "./p", ".text");
+}
+
+#[test(full)]
+fn the_id_of_a_thread_stops_its_process() {
+    let site = built("gcc", "any_binary/stop_by_thread.c");
+    for flags in ["--level serial", "--level syscall"] {
+        for sender in ["own", "parent"] {
+            prints(&site, &format!("{flags} ./p {sender}"), "resumed, status 0");
+        }
+    }
+}

@@ -21,8 +21,8 @@ const STOP_TIMEOUT_NS: u64 = 1_000_000_000;
 /// Makes a `kill` that sends `SIGSTOP` to one other process, and returns its result. Returns `None` for any other `kill`.
 pub(super) fn stop_other(thread: &Thread, &[target, signal, ..]: &[usize; 6]) -> Option<isize> {
     let pid = u32::try_from(target as i32).ok()?;
-    // In a nested PID namespace the queue has other ids than the program.
-    if signal as u32 != SIGSTOP || pid == 0 || pid == syscall::getpid() || procfs::is_nested() {
+    // In a nested PID namespace the queue has other ids than the program. `kill` also takes the id of any thread of a process.
+    if signal as u32 != SIGSTOP || pid == 0 || syscall::thread_exists(syscall::getpid(), pid) || procfs::is_nested() {
         return None;
     }
     let queue = Queue::lock(thread.tid.get());
@@ -31,6 +31,8 @@ pub(super) fn stop_other(thread: &Thread, &[target, signal, ..]: &[usize; 6]) ->
     if result < 0 {
         return Some(result);
     }
+    let named = queue.all().find(|(_, member)| member.tid.load(Relaxed) == pid);
+    let pid = named.map_or(pid, |(_, member)| member.pid.load(Relaxed));
     let deadline = Deadline::after(STOP_TIMEOUT_NS);
     for (_, member) in queue.all() {
         let tid = member.tid.load(Relaxed);

@@ -7,7 +7,7 @@
 
 use super::Image;
 use crate::environment::dispatch::vdso::is_passed_on;
-use crate::state::checked_memory;
+use crate::state::{checked_memory, control};
 use core::ops::Range;
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use relive_patch::handover::AT_HANDOVER;
@@ -30,11 +30,11 @@ static KERNEL_CLOCK_GETTIME: AtomicUsize = AtomicUsize::new(0);
 core::arch::global_asm!(
     ".pushsection .rodata.relive_vdso,\"a\"",
     ".balign 16",
-    ".globl relive_vdso, relive_vdso_end",
-    ".hidden relive_vdso, relive_vdso_end",
+    ".globl relive_vdso, relive_vdso_sections, relive_vdso_end",
+    ".hidden relive_vdso, relive_vdso_sections, relive_vdso_end",
     "relive_vdso:",
     ".byte 0x7F, 0x45, 0x4C, 0x46, 2, 1, 1, 0; .quad 0",
-    ".short 3, 62; .long 1; .quad 0, 64, 0; .long 0; .short 64, 56, 3, 64, 0, 0",
+    ".short 3, 62; .long 1; .quad 0, 64, .Lvdso_sections - relive_vdso; .long 0; .short 64, 56, 3, 64, 5, 4",
     // `PT_LOAD`, `PT_DYNAMIC` and `PT_GNU_EH_FRAME`.
     ".long 1, 5; .quad 0, 0, 0, {bytes}, {bytes}, {bytes}",
     ".long 2, 4; .rept 3; .quad .Lvdso_dynamic - relive_vdso; .endr; .quad 160, 160, 8",
@@ -74,6 +74,17 @@ core::arch::global_asm!(
     ".Lvdso_code_gettimeofday: mov eax, 96; syscall; ret",
     ".Lvdso_code_time: mov eax, 201; syscall; ret",
     ".Lvdso_code_getcpu: mov eax, 309; syscall; ret",
+    // Symbolisers and profilers find the symbols through the sections.
+    "relive_vdso_sections:",
+    r#".Lvdso_section_names: .byte 0; .asciz ".text", ".dynsym", ".dynstr", ".shstrtab""#,
+    ".balign 8",
+    ".Lvdso_sections:",
+    ".zero 64",
+    ".long 1, 1; .quad 6; .rept 2; .quad .Lvdso_code_clock_gettime - relive_vdso; .endr; .quad 40; .long 0, 0; .quad 1, 0",
+    ".long 7, 11; .quad 2; .rept 2; .quad .Lvdso_symbols - relive_vdso; .endr; .quad 144; .long 3, 1; .quad 8, 24",
+    ".long 15, 3; .quad 2; .rept 2; .quad .Lvdso_names - relive_vdso; .endr",
+    ".quad .Lvdso_names_end - .Lvdso_names; .long 0, 0; .quad 1, 0",
+    ".long 23, 3; .quad 0, 0, .Lvdso_section_names - relive_vdso, 33; .long 0, 0; .quad 1, 0",
     "relive_vdso_end:",
     ".popsection",
     bytes = const BYTES,
@@ -81,6 +92,7 @@ core::arch::global_asm!(
 
 unsafe extern "C" {
     static relive_vdso: u8;
+    static relive_vdso_sections: u8;
     static relive_vdso_end: u8;
 }
 
@@ -89,7 +101,11 @@ unsafe extern "C" {
 /// # Safety
 /// The program must not have started, and nothing may look for the handover later.
 pub(super) unsafe fn install(image: &Image) -> bool {
-    let (start, end) = (&raw const relive_vdso, &raw const relive_vdso_end);
+    /// The bytes of the ELF header that give the offset of the sections, their number and that of their names.
+    const OF_SECTIONS: [Range<usize>; 2] = [40..48, 60..64];
+    let lacks_sections = control::quirks().has_vdso_without_sections;
+    let start = &raw const relive_vdso;
+    let end = if lacks_sections { &raw const relive_vdso_sections } else { &raw const relive_vdso_end };
     // SAFETY: the mapping is new and larger than the file. The vector lies on the program's stack, and ends with `AT_NULL`.
     unsafe {
         let flags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED_NOREPLACE;
@@ -97,6 +113,11 @@ pub(super) unsafe fn install(image: &Image) -> bool {
             return false;
         }
         core::ptr::copy_nonoverlapping(start, PAGE.start as *mut u8, end.addr() - start.addr());
+        if lacks_sections {
+            for bytes in OF_SECTIONS {
+                ((PAGE.start + bytes.start) as *mut u8).write_bytes(0, bytes.len());
+            }
+        }
         find_kernel_clock();
         let mut entry = image.auxiliary.cast_mut();
         while (*entry)[0] != AT_NULL {
