@@ -303,3 +303,11 @@ fn unordered_futex_waits_get_a_warning() {
     assert_eq!(warning(&["--level", "atomics"]), None);
     assert_eq!(sandbox.relive(["record", "--quiet", "./waits"]).stderr, "");
 }
+
+#[test(full)]
+fn the_manifest_names_the_runtime() {
+    let sandbox = Sandbox::new();
+    sandbox.relive(["record", "-q", "true"]);
+    let manifest = relive_trace::manifest::Manifest::read(&sandbox.latest()).unwrap();
+    assert!(manifest.runtime.len() == 16 && u64::from_str_radix(&manifest.runtime, 16).is_ok(), "{}", manifest.runtime);
+}

@@ -78,3 +78,31 @@ fn learn_orders_plain_flags_in_shared_memory() {
     assert!(learn_run.status == Some(0) && learn_run.stderr.contains("; recording again with "), "{learn_run:?}");
     check(&sandbox, true, &["./flags"]);
 }
+
+/// Maps the file `db` twenty times, and changes it through the mapping and beside it.
+const REMAPS: &str = r#"#include <fcntl.h>
+#include <stdio.h>
+#include <sys/mman.h>
+#include <unistd.h>
+int main(void) {
+    int file = open("db", O_RDWR);
+    off_t bytes = lseek(file, 0, SEEK_END);
+    for (int round = 0; round < 20; round++) {
+        unsigned char *all = mmap(0, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+        printf("%d %d %d\n", all[round * 4096], all[1]++, all[2]);
+        munmap(all, bytes);
+        if (pwrite(file, &round, 1, 2) != 1) return 1;
+    }
+}
+"#;
+
+#[test(full)]
+fn a_file_that_is_mapped_again_is_not_stored_again() {
+    const FILE_BYTES: u64 = 1 << 20;
+    let sandbox = Sandbox::new();
+    sandbox.build("remaps", REMAPS);
+    sandbox.shell(&format!("head -c {FILE_BYTES} /dev/urandom > db"));
+    check(&sandbox, false, &["./remaps"]);
+    let stored = std::fs::metadata(sandbox.latest().join("p00000.inputs")).unwrap().len();
+    assert!((FILE_BYTES..2 * FILE_BYTES).contains(&stored), "{stored}");
+}

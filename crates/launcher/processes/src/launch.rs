@@ -36,6 +36,12 @@ pub struct Runtime {
 }
 
 impl Runtime {
+    /// The hash of the library's contents, which its name has before the first dot.
+    pub fn hash(&self) -> String {
+        let name = self.library.file_prefix().unwrap_or_default().to_string_lossy();
+        name.rsplit('-').next().unwrap_or_default().to_owned()
+    }
+
     /// The user's cache, which holds these files.
     pub fn cache(&self) -> &Path {
         self.library.parent().unwrap_or(Path::new(""))

@@ -426,6 +426,7 @@ fn begin_manifest(
     let folder = std::env::current_dir().map_err(RecordError::Folder)?;
     let mut manifest = Manifest::new(version, own, command, Text::from(folder));
     redact::store(redacted, variables, &mut manifest);
+    manifest.runtime = options.runtime.hash();
     manifest.private_inputs = redact::private_inputs();
     manifest.host = options.memory.host();
     manifest.started_ms = now_ms();

@@ -36,6 +36,9 @@ pub struct Manifest {
     pub format: u32,
     /// Version of relive that recorded.
     pub relive: String,
+    /// The hash of the runtime that recorded, which tells builds of one version apart. Added in format 21.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub runtime: String,
     /// Whether the recording ended normally.
     pub state: State,
     /// The program, or the interpreter of a script.
@@ -392,6 +395,7 @@ impl Manifest {
             program,
             command,
             environment: Vec::new(),
+            runtime: String::new(),
             redacted: Vec::new(),
             private_inputs: Vec::new(),
             scrubbed: false,

@@ -434,9 +434,14 @@ impl Run<'_> {
     /// Whether a recorded process has been created but has not registered its ID yet.
     fn is_process_starting(&self) -> bool {
         let (recording, turns) = (self.replayer.recording(), self.shared.turns());
-        let mut first =
-            self.replayer.selection.processes(recording).filter_map(|process| turns.get(process.main_thread as usize));
-        first.any(|slot| slot.state.load(Acquire) == turn::RUNNING && slot.tid.load(Acquire) == 0)
+        let is_starting = |slot: &TurnSlot| slot.state.load(Acquire) == turn::RUNNING && slot.tid.load(Acquire) == 0;
+        // A child that was killed before its first record may be killed as early in the replay, and then never starts.
+        let has_records =
+            |index| recording.thread(index).is_some_and(|it| it.events > 0 || it.entries().next().is_some());
+        self.replayer.selection.processes(recording).any(|process| {
+            turns.get(process.main_thread as usize).is_some_and(is_starting)
+                && (process.end != End::Live || has_records(process.main_thread))
+        })
     }
 
     /// Returns how the selected process, or else the first one, ended in the recording, if that is known.

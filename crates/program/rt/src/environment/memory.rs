@@ -335,10 +335,12 @@ unsafe fn record_contents(
     const SPARSE_BYTES_MIN: usize = 64 << 20;
     let fd = fd as u32;
     let mut pieces = pieces::hold(space);
-    if is_shared || held >= SPARSE_BYTES_MIN {
-        pieces.find(fd, offset as u64, held);
-    } else {
+    let offsets = offset as u64..offset as u64 + held as u64;
+    let is_stored = is_shared && shared_files::stored::has(thread, fd, &offsets);
+    if !is_shared && held < SPARSE_BYTES_MIN {
         pieces.add(0..held);
+    } else if !is_stored {
+        pieces.find(fd, offsets.start, held);
     }
     if pieces.stored_bytes() >= CONTENTS_MAX {
         refuse(thread, "a file mapping with 4 GiB of data or more, which is too large to record");
@@ -351,9 +353,11 @@ unsafe fn record_contents(
         let at = if own { syscall6(MMAP, 0, held, PROT_READ, MAP_PRIVATE, fd as usize, offset) } else { result };
         let (tag, held_at) = ([CONTENTS], at.max(0) as usize);
         if is_shared {
-            file = shared_files::record(thread, fd, offset as u64 + held as u64, result, &pieces, held_at);
+            file = shared_files::record(thread, fd, offsets.end, result, &pieces, held_at);
             if file.is_none() {
                 refuse(thread, "more shared memory than a replay has room for");
+            } else if !is_stored {
+                shared_files::stored::note(thread, fd, offsets);
             }
         } else {
             writer::append_syscall(thread, MMAP, result, &|visit| {

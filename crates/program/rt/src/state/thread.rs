@@ -268,7 +268,8 @@ fn allocate_memory() -> Option<(*mut Thread, usize, Locals)> {
     const UNCLAIMED_MAX: u32 = 256;
     let reused = {
         let mut r = REGISTRY.lock();
-        if r.unclaimed > UNCLAIMED_MAX {
+        // A sweep visits every thread, so it must not come for each new one of a large pool.
+        if r.unclaimed > UNCLAIMED_MAX.max(r.left) {
             r.sweep();
         }
         let state = r.free;

@@ -209,6 +209,7 @@ fn create_thread(parent: &Task, context: &Context, request: &Request) -> isize {
     task.state.assign(&parent.state);
     task.state.stack.take();
     task.state.is_process.set(is_process);
+    super::sharing::HAS_HAD_ONE.fetch_or(is_process, core::sync::atomic::Ordering::Relaxed);
     if !request.has(SIGHAND) {
         task.state.actions.set(Actions::of(parent).lasting_copy());
     }

@@ -10,9 +10,13 @@ use crate::gate::replay::syscalls as replayed;
 use crate::scheduler::direct;
 use crate::state::{control, log, thread, vfork_child};
 use crate::stream::writer;
+use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use relive_sys::linux::constants::{SIGKILL, futex};
 use relive_sys::linux::syscall::number::{EXIT, KILL, RT_SIGQUEUEINFO, RT_TGSIGQUEUEINFO, TGKILL, TKILL};
 use relive_sys::linux::syscall::syscall6;
+
+/// The process has had such a child. Otherwise no blocking call need look at all threads.
+pub(super) static HAS_HAD_ONE: AtomicBool = AtomicBool::new(false);
 
 fn sharers() -> impl Iterator<Item = &'static Task> {
     Task::live().filter(|task| task.state.is_process.get())
@@ -20,7 +24,7 @@ fn sharers() -> impl Iterator<Item = &'static Task> {
 
 /// Whether the calling process has such a child.
 pub(super) fn exist() -> bool {
-    follows_kernel_rules() && !vfork_child::is_child() && sharers().next().is_some()
+    HAS_HAD_ONE.load(Relaxed) && follows_kernel_rules() && !vfork_child::is_child() && sharers().next().is_some()
 }
 
 /// The child to which this system call sends `SIGKILL`.

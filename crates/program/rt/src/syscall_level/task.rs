@@ -15,7 +15,7 @@ use crate::state::level;
 use crate::state::thread::Thread;
 use crate::tools::dbi;
 use core::cell::Cell;
-use core::sync::atomic::{AtomicPtr, Ordering::Relaxed};
+use core::sync::atomic::{AtomicBool, AtomicPtr, Ordering::Relaxed};
 use relive_dbi::ThreadBlock;
 use relive_sys::linux::syscall::number::SIGALTSTACK;
 use relive_sys::linux::syscall::syscall6;
@@ -26,6 +26,8 @@ pub(super) const BUFFER_BYTES: usize = 1 << 20;
 
 /// The list of all tasks, including those that are free.
 static FIRST: AtomicPtr<Task> = AtomicPtr::new(core::ptr::null_mut());
+/// A task has become free since a search has found none. Each task has its own mapping, so a search is slow.
+static MAY_HAVE_FREE: AtomicBool = AtomicBool::new(false);
 
 /// What a new thread is.
 #[derive(Clone, Copy)]
@@ -111,9 +113,10 @@ impl Task {
     pub(super) fn allocate() -> Option<&'static Self> {
         // SAFETY: tasks are never unmapped, and no thread uses a free one.
         unsafe {
-            let (place, next) = if let Some(free) =
-                all().find(|&task| (*task).state.tid.get() == 0 && !(*task).state.is_process.get())
-            {
+            let is_free = |&task: &*mut Self| (*task).state.tid.get() == 0 && !(*task).state.is_process.get();
+            let free = if MAY_HAVE_FREE.load(Relaxed) { all().find(is_free) } else { None };
+            MAY_HAVE_FREE.store(free.is_some(), Relaxed);
+            let (place, next) = if let Some(free) = free {
                 (free, (*free).next)
             } else {
                 let new = dbi::map(STACK_END + BUFFER_BYTES)?.as_ptr().cast();
@@ -137,6 +140,7 @@ impl Task {
     }
 
     pub(super) fn begin(&self, tid: u32) {
+        MAY_HAVE_FREE.fetch_or(tid == 0, Relaxed);
         self.state.tid.set(tid);
         self.state.exit_word.set(0);
         self.state.robust_list.set(0);

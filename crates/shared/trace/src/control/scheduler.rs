@@ -6,7 +6,8 @@ use core::sync::atomic::{AtomicU8, AtomicU32, AtomicU64};
 /// Maximum number of threads under the scheduler at one time, over all processes.
 pub const MEMBERS: usize = 1 << 14;
 /// Number of futex words on which replayed threads wait for their tickets.
-pub const BELLS: usize = 64;
+/// Each switch also wakes the other threads that wait on the same one.
+pub const BELLS: usize = 1024;
 /// Maximum number of instructions in [`Chaos::accesses`].
 pub const CHAOS_ACCESSES: usize = 64;
 /// Maximum number of programs in [`Chaos::spared`].

@@ -1,7 +1,7 @@
 //! Files that are mapped shared and writable, through which the processes of a recording share memory.
 //!
 //! In replay all such files live in the pool, one memfd that the launcher created. Each file has a slot in the pool,
-//! found by the file's identity. The trace stores the file's contents with each mapping. Replay fills in only the part
+//! found by the file's identity. The trace stores the file's contents with a mapping, unless it has them. Replay fills in only the part
 //! that no earlier mapping has filled, because it has already repeated any later writes to the rest.
 //!
 //! Writes by processes outside the recording are not seen. A message tells the user so.
@@ -10,6 +10,7 @@ pub(crate) mod changed;
 mod extent;
 mod gaps;
 pub(super) mod grown;
+pub(super) mod stored;
 
 use super::pieces::{self, Pieces};
 use super::{flags_for_recorded_address, is_shared_type, map_at};

@@ -15,7 +15,9 @@ pub(super) struct Registry {
     /// A bit for each non-empty bucket. It speeds up the walk over all threads that a server causes at each request.
     used: [u64; BUCKETS / 64],
     pub(super) free: *const Thread,
+    /// The number of threads that were detached since the last sweep, and of those that it has left.
     pub(super) unclaimed: u32,
+    pub(super) left: u32,
 }
 
 // SAFETY: the pointers lead to arena memory, and are followed only under the lock.
@@ -29,7 +31,7 @@ pub(super) fn bucket(handle: usize) -> usize {
 
 impl Registry {
     pub(super) const EMPTY: Self =
-        Self { buckets: [null_mut(); BUCKETS], used: [0; BUCKETS / 64], free: null_mut(), unclaimed: 0 };
+        Self { buckets: [null_mut(); BUCKETS], used: [0; BUCKETS / 64], free: null_mut(), unclaimed: 0, left: 0 };
 
     /// The first thread state of each non-empty bucket.
     pub(super) fn firsts(&self) -> impl Iterator<Item = *const Thread> {
@@ -97,6 +99,6 @@ impl Registry {
                 }
             }
         }
-        self.unclaimed = left;
+        (self.unclaimed, self.left) = (0, left);
     }
 }

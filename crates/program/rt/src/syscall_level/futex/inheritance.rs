@@ -27,9 +27,11 @@ pub(in crate::syscall_level) struct Waiting {
     arrival: u64,
 }
 
+/// The number of attempts to take such a futex.
+static ARRIVALS: AtomicU64 = AtomicU64::new(0);
+
 /// Takes the futex. `deadline` is the address of one or 0, or `None` if the thread only tries.
 pub(super) fn lock(task: &Task, address: usize, flags: usize, deadline: Option<usize>) -> Outcome {
-    static ARRIVALS: AtomicU64 = AtomicU64::new(0);
     task.waiting.set(Some(Waiting { address, arrival: ARRIVALS.fetch_add(1, Relaxed) }));
     let result = acquire(task, address, flags, deadline);
     task.waiting.set(None);
@@ -117,7 +119,7 @@ fn hand_over(address: usize, marks: u32) -> bool {
 /// Hands over the futexes that an ending thread owns, and for which others wait.
 pub(in crate::syscall_level) fn abandon(task: &Task) {
     task.waiting.set(None);
-    if !follows_kernel_rules() {
+    if !follows_kernel_rules() || ARRIVALS.load(Relaxed) == 0 {
         return;
     }
     for Waiting { address, .. } in Task::live().filter_map(|other| other.waiting.get()) {
