@@ -120,6 +120,8 @@ fn reason(first: &Access, second: &Access) -> String {
 fn sync(sync: &Sync) -> String {
     let object = match (&sync.name, sync.object) {
         (None, 0) => String::new(),
+        // Its object is one of relive's own.
+        (None, _) if sync.operation == "libc-call" => String::new(),
         (name, address) => format!(" of {}", named(name.as_deref(), address)),
     };
     format!("{}{object} (event {})", sync.operation, sync.event)

@@ -42,6 +42,8 @@ use symbols::{Libc, Symbols};
 use table::Function;
 
 static IS_ON: AtomicBool = AtomicBool::new(false);
+/// The process begins at a snapshot, or descends from one that does.
+static IS_RESTORED: AtomicBool = AtomicBool::new(false);
 /// The translator takes this lock under its own. So nothing is translated or flushed while it is held.
 static STATE: Lock<State> = Lock::new(State {
     symbols: Symbols::NONE,
@@ -50,7 +52,6 @@ static STATE: Lock<State> = Lock::new(State {
     handles: BTreeMap::new(),
     mutexes: Mutexes::NONE,
     streams: BTreeSet::new(),
-    is_restored: false,
     known_objects: BTreeSet::new(),
 });
 
@@ -65,9 +66,7 @@ struct State {
     mutexes: Mutexes,
     /// The `FILE`s that have been used and not closed.
     streams: BTreeSet<u64>,
-    /// The process begins at a snapshot, or descends from one that does.
-    is_restored: bool,
-    /// The threads, and the objects that each has used since that snapshot, where [`past`] needs to know.
+    /// The threads, and the objects that each has used since the first snapshot, where [`past`] needs to know.
     known_objects: BTreeSet<(u32, u64)>,
 }
 
@@ -152,7 +151,7 @@ impl Open {
 
 /// Decides whether this process observes calls. It does if a log, a debugger or the race detector wants them.
 pub(super) fn start(is_restored: bool) {
-    STATE.lock().is_restored = is_restored;
+    IS_RESTORED.store(is_restored, Relaxed);
     let is_wanted = control::event_log_path().is_some() || control::has_gdb_server() || are_accesses_wanted();
     if !super::is_replay() && crate::scheduler::is_chaotic() {
         points::want();
@@ -194,7 +193,9 @@ pub fn hook(context: &Context) {
         return;
     }
     let me = thread::current().index.get();
-    past::hook(context);
+    if past::is_followed() {
+        past::hook(context);
+    }
     leave_calls(me, context, |_| true);
     let Some(call) = STATE.lock().enter(me, context) else { return };
     let routine = (call.function == Function::HandOver(HandOver::Once)).then_some(call.arguments()[1]);
@@ -270,7 +271,7 @@ impl State {
         calls.stack.start = calls.stack.start.min(stack);
         let returns_to = word_at(stack);
         let joined = self.handles.get(&context.general[RDI]).copied().filter(|_| matches!(function, Function::Join(_)));
-        let may_wait_for_past = self.is_restored
+        let may_wait_for_past = IS_RESTORED.load(Relaxed)
             && match function {
                 Function::Acquire(Kind::Lock, _) => !self.mutexes.is_known(context.general[RDI]),
                 Function::Acquire(kind, _) => kind != Kind::SemWait,
@@ -369,7 +370,9 @@ pub(crate) fn run_ends() {
 /// Called when its next run begins.
 pub(crate) fn run_begins() {
     if are_accesses_wanted() {
-        past::run_begins();
+        if past::is_followed() {
+            past::run_begins();
+        }
         each_open_stream(streams::Stream::lock);
     }
 }

@@ -5,18 +5,20 @@
 //! that the others have done so far.
 
 use super::mutexes::return_addresses;
-use super::{RSP, STATE, operations, with_calls};
+use super::{IS_RESTORED, RSP, STATE, operations, with_calls};
 use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::state::thread;
 use alloc::vec::Vec;
+use core::sync::atomic::Ordering::Relaxed;
 use relive_dbi::Context;
 use relive_order::Kind;
 
 /// Stands for any thread in [`State::known_objects`](super::State).
 const ANY: u32 = u32::MAX;
 
-fn is_followed() -> bool {
-    are_accesses_wanted() && STATE.lock().is_restored
+#[inline]
+pub(super) fn is_followed() -> bool {
+    IS_RESTORED.load(Relaxed) && are_accesses_wanted()
 }
 
 /// Called when a thread goes on from the snapshot in `context`. Some of the return addresses on its stack are stale, and never
