@@ -28,7 +28,8 @@ use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::constants::SIGKILL;
 use relive_sys::linux::identity::Identity;
 use relive_sys::linux::seccomp::Filter;
-use relive_sys::linux::syscall::number::{CLONE, GETPID, VFORK};
+use relive_sys::linux::syscall::number::{CLONE, GETPID, SET_TID_ADDRESS, VFORK};
+use relive_sys::linux::thread_copy;
 use relive_sys::linux::{syscall, syscall_dispatch};
 
 /// What a thread keeps while its child runs in its place.
@@ -56,6 +57,8 @@ struct Parent {
     has_deferred_signal: bool,
     recorded_tid: u32,
     filter: Option<&'static Filter>,
+    /// The address that [`keep_tid`] has taken from the kernel.
+    tid_address: Option<usize>,
 }
 
 /// Hands the parent a mapping to free, in case the child's `execve` succeeds.
@@ -102,6 +105,7 @@ fn begin(thread: &Thread, stack_left_at: usize, mask: Option<u64>, pidfd_address
         has_deferred_signal: tls::get::<{ tls::SLOW_PATH }>() & slow_path::SIGNAL != 0,
         recorded_tid: thread.recorded_tid.get(),
         filter: thread.filter.get(),
+        tid_address: keep_tid(),
     };
     let suspended = SUSPENDED.of(thread);
     suspended.parent.set(parent);
@@ -113,6 +117,19 @@ fn begin(thread: &Thread, stack_left_at: usize, mask: Option<u64>, pidfd_address
     thread.masks.copy_from(&Masks::new());
     masks::store(blocked);
     thread.vfork.begin(fd_table::low_outputs());
+}
+
+/// Keeps the kernel from clearing libc's id of the calling thread, should that be killed while its child runs. The child uses that id
+/// when an interceptor looks its function up, and could then not release the dynamic loader's lock.
+fn keep_tid() -> Option<usize> {
+    let address = (control::mode() == Mode::Record).then(thread_copy::tid_address).flatten()?;
+    set_tid_address(0);
+    Some(address)
+}
+
+fn set_tid_address(address: usize) {
+    // SAFETY: the address is null, or the one that the kernel had for this thread.
+    unsafe { syscall::syscall6(SET_TID_ADDRESS, address, 0, 0, 0, 0, 0) };
 }
 
 /// Sets up a `vfork` child. This is the first thing that the child runs.
@@ -168,6 +185,9 @@ fn finish(thread: &Thread, result: isize) -> Option<isize> {
     let parent = suspended.parent.get();
     let [address, length] = suspended.mapping.get();
     thread.vfork.end();
+    if let Some(address) = parent.tid_address {
+        set_tid_address(address);
+    }
     thread.signals.replace(suspended.signals.take()?);
     thread.masks.copy_from(&suspended.masks);
     thread.recorded_tid.set(parent.recorded_tid);
