@@ -33,11 +33,6 @@ static void with_threads(const char *kind) {
 #pragma omp single
             receive();
         }
-        if (!strcmp(kind, "master")) {
-#pragma omp master
-            receive();
-#pragma omp barrier
-        }
         // This job is only slow.
         if (!strcmp(kind, "busy") && omp_get_thread_num() == 0) receive();
         if (!strcmp(kind, "busy") && omp_get_thread_num() == 1) send_much_later(NULL);

@@ -26,9 +26,7 @@ fn idle_openmp_threads_hide_no_deadlock(mpi: Mpi) {
     for kind in ["funneled", "region"] {
         let report = locks(&site, &format!("--order-only -- $MPIRUN -n 2 ./guest {kind}"), 66);
         assert!(report.contains("Deadlock: 2 threads") && report.contains(BOTH_RECEIVE), "{kind}: {report}");
-    }
-    // The default trace also shows for whom the idle threads wait. It does not say which thread has won a `single`, as `record` warns.
-    for kind in ["funneled", "master"] {
+        // The default trace also shows for whom the idle threads wait.
         let report = locks(&site, &format!("-- $MPIRUN -n 2 ./guest {kind}"), 66);
         assert!(report.contains("Deadlock: ") && report.contains(BOTH_RECEIVE), "{kind}: {report}");
     }
