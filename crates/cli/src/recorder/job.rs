@@ -6,7 +6,7 @@ use crate::exit::{OWN_FAILURE, with_exit_code};
 use crate::mpi::{fresh_name, own_command, reported_once};
 use crate::{message, output};
 use anyhow::{Context, Result, anyhow, bail};
-use relive_control_block::level::has_openmp_teams;
+use relive_control_block::level::may_have_openmp_teams;
 use relive_dump::describe;
 use relive_mpi::{JobError, JobTrace, Launcher, Linked, Member, Output, create_rank_folder, find_program, linked};
 use relive_processes::program::{Program, checks_leaks};
@@ -149,7 +149,7 @@ fn options_of_rank(options: &RecordArgs, program: &Program, member: &Member) -> 
     }
     chosen.rank_trace.holds_order = true;
     let libraries = || Vec::from_iter(binary_id::library_paths(&program.loader, &program.executable));
-    if options.level == Level::Auto && has_openmp_teams(&libraries()) {
+    if options.level == Level::Auto && may_have_openmp_teams(&libraries()) {
         chosen.level = Level::Atomics;
     }
     Ok(chosen)

@@ -8,7 +8,7 @@ mod binary;
 mod flags;
 mod rank;
 
-pub use rank::has_openmp_teams;
+pub use rank::may_have_openmp_teams;
 
 use relive_processes::launch::Runtime;
 use relive_processes::procfs;

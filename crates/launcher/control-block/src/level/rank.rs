@@ -51,10 +51,17 @@ pub(super) fn files_of_own_threads(files: &[PathBuf], rank: &Rank, pid: u32) -> 
 }
 
 /// Whether a child of this process that loads `files` has OpenMP teams of several threads, unless it asks for others.
-pub fn has_openmp_teams(files: &[PathBuf]) -> bool {
-    let asked = std::env::var("OMP_NUM_THREADS").ok();
-    has(files, Kind::OpenMpLibrary)
-        && team_size(asked.as_deref(), sched_getaffinity(None).map_or(1, |set| set.count())) > 1
+fn has_openmp_teams(files: &[PathBuf]) -> bool {
+    has_teams_on(files, sched_getaffinity(None).map_or(1, |set| set.count()))
+}
+
+/// Whether it may have them on any processors. A rank that is bound to one can still ask for more threads.
+pub fn may_have_openmp_teams(files: &[PathBuf]) -> bool {
+    has_teams_on(files, u32::MAX)
+}
+
+fn has_teams_on(files: &[PathBuf], processors: u32) -> bool {
+    has(files, Kind::OpenMpLibrary) && team_size(std::env::var("OMP_NUM_THREADS").ok().as_deref(), processors) > 1
 }
 
 /// The largest team at any depth for this value of `OMP_NUM_THREADS`.
