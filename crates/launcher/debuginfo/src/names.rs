@@ -314,6 +314,10 @@ impl Symbols {
         let found = Global { module: module.raw.path().to_owned(), offset, ..Global::default() };
         module.was_used.set(true);
         let Some(image) = self.image(module) else { return Some(found) };
+        // A dynamic loader uses the rest of a segment's pages as heap.
+        if !image.segments.iter().any(|segment| segment.contains(&offset)) {
+            return None;
+        }
         let variable = image.debug.as_ref().and_then(|debug| variables::find(debug, StorageClass::Fixed, offset));
         Some(named(found, image.object(offset), variable, module.raw.bias))
     }

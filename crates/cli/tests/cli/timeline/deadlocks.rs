@@ -207,3 +207,33 @@ fn both_orders_in_one_worker_are_a_possible_inversion() {
     expect_parts(&site.run("relive locks T").expect_code(0).text(), &parts);
     assert_eq!(json(&site, "relive locks --format sarif T", 0)["runs"][0]["results"][0]["level"], "note");
 }
+
+/// Takes two mutexes on the heap in both orders. musl puts the first blocks into the last page of the program's data.
+const ON_THE_HEAP: &str = "#include <pthread.h>
+#include <stdlib.h>
+static pthread_mutex_t *pair;
+static void *take(void *first) {
+    pthread_mutex_lock(&pair[!first]);
+    pthread_mutex_lock(&pair[!!first]);
+    pthread_mutex_unlock(&pair[0]);
+    pthread_mutex_unlock(&pair[1]);
+    return 0;
+}
+int main(void) {
+    pthread_t other;
+    pair = calloc(2, sizeof *pair);
+    take(0);
+    pthread_create(&other, 0, take, &other);
+    return pthread_join(other, 0);
+}
+";
+
+#[test(full)]
+fn a_mutex_on_the_heap_of_musl_is_not_named_as_a_global() {
+    needs::program("musl-gcc").require();
+    let site = Site::new();
+    site.write("guest.c", ON_THE_HEAP);
+    site.run("musl-gcc -g -o guest guest.c && relive record -q -o T ./guest").expect_code(0);
+    let report = site.run("relive locks T").expect_code(66).text();
+    assert!(report.contains("inversion") && !report.contains("mutex guest+0x"), "{report}");
+}

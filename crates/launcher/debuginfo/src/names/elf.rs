@@ -4,7 +4,7 @@
 use super::dwarf::Debug;
 use crate::go::GoTables;
 use object::read::elf::{ElfFile64, ProgramHeader};
-use object::{LittleEndian, Object, ObjectSection, ObjectSymbol, ReadCache, SymbolKind};
+use object::{LittleEndian, Object, ObjectSection, ObjectSegment, ObjectSymbol, ReadCache, SymbolKind};
 use std::borrow::Cow;
 use std::fmt::Write;
 use std::fs::File;
@@ -20,6 +20,8 @@ pub(super) struct Image {
     functions: Table,
     data: Table,
     thread_locals: Table,
+    /// The addresses of its loaded segments.
+    pub(super) segments: Vec<std::ops::Range<u64>>,
     /// Lines and inlined frames.
     pub(super) loader: Option<addr2line::Loader>,
     /// Variables and types.
@@ -105,6 +107,7 @@ impl Image {
             functions: Table::new(found.functions),
             data: Table::new(found.data),
             thread_locals: Table::new(found.thread_locals),
+            segments: elf.segments().map(|it| it.address()..it.address().saturating_add(it.size())).collect(),
             loader,
             debug,
             has_symbols: found.has_symtab,
