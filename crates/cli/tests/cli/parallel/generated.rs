@@ -7,6 +7,8 @@ use std::fmt::Write;
 
 const THREADS: usize = 3;
 const ROUNDS: usize = 300;
+/// The threads wait for each other after this many rounds. On a busy machine each would otherwise do all its rounds alone.
+const ROUNDS_PER_MEETING: usize = 100;
 /// The width of each variable in bits.
 const VARIABLES: [u32; 6] = [64, 8, 32, 16, 64, 32];
 
@@ -124,10 +126,24 @@ impl Generator {
     /// The loop of one thread.
     fn rounds(&mut self) -> String {
         let body = (0..5).map(|_| self.statement(2)).collect::<Vec<_>>().join("\n");
+        let meeting = format!("if (round % {ROUNDS_PER_MEETING} == 0) {{\n{}\n}}", self.meeting());
         match self.dialect {
-            Dialect::Rust => format!("for _ in 0..{ROUNDS} {{\n{body}\n}}"),
-            _ => format!("for (int round = 0; round < {ROUNDS}; round++) {{\n{body}\n}}"),
+            Dialect::Rust => format!("for round in 0..{ROUNDS} {{\n{meeting}\n{body}\n}}"),
+            _ => format!("for (int round = 0; round < {ROUNDS}; round++) {{\n{meeting}\n{body}\n}}"),
         }
+    }
+
+    /// Spins until all threads have reached this round. Each of its loads goes into the thread's number too.
+    fn meeting(&self) -> String {
+        let (arrives, arrived) = match self.dialect {
+            Dialect::C | Dialect::ImplicitC => ("atomic_fetch_add(&s->arrived, 1)", "atomic_load(&s->arrived)"),
+            Dialect::Builtins => {
+                ("__atomic_fetch_add(&s->arrived, 1, __ATOMIC_SEQ_CST)", "GET(s->arrived, __ATOMIC_SEQ_CST)")
+            }
+            Dialect::Cpp => ("s->arrived.fetch_add(1)", "s->arrived.load()"),
+            Dialect::Rust => ("s.arrived.fetch_add(1, SeqCst)", "s.arrived.load(SeqCst)"),
+        };
+        format!("{arrives};\nwhile ({arrived} < {THREADS} * (round / {ROUNDS_PER_MEETING} + 1)) {{ h = mix(h, 5); }}")
     }
 
     fn in_c(&mut self) -> String {
@@ -143,6 +159,7 @@ impl Generator {
         for (number, bits) in VARIABLES.iter().enumerate() {
             writeln!(text, "OF(uint{bits}_t) v{number};").unwrap();
         }
+        text += "OF(int) arrived;\n";
         text +=
             "};\nstatic uint64_t mix(uint64_t h, uint64_t value) { return (h ^ value) * 0x9E3779B97F4A7C15u + 1; }\n";
         writeln!(text, "static pthread_barrier_t start;").unwrap();
@@ -174,7 +191,7 @@ impl Generator {
         for (number, bits) in VARIABLES.iter().enumerate() {
             writeln!(text, "v{number}: AtomicU{bits},").unwrap();
         }
-        text += "}\nconst NEW: Shared = Shared {\n";
+        text += "arrived: AtomicI32,\n}\nconst NEW: Shared = Shared {\narrived: AtomicI32::new(0),\n";
         for (number, bits) in VARIABLES.iter().enumerate() {
             writeln!(text, "v{number}: AtomicU{bits}::new(0),").unwrap();
         }
