@@ -172,6 +172,7 @@ fn syscall_level_of(options: &RecordArgs) -> SyscallLevel {
     match options.level {
         _ if options.order_only || options.learn || options.learnt.is_some() => SyscallLevel::Never,
         args::Level::Auto | args::Level::Serial => SyscallLevel::IfNeeded,
+        args::Level::Syscall if std::env::var_os("RELIVE_LAZY").is_some() && options.keep_last.is_none() => SyscallLevel::UntranslatedFirst,
         args::Level::Syscall => SyscallLevel::Always,
         _ => SyscallLevel::Never,
     }

@@ -217,6 +217,7 @@ pub(crate) struct Cache {
     /// Whether the scheduler has a suspend word. Otherwise the table of guarded pads is never touched.
     has_guards: bool,
     pub(crate) stubs: Stubs,
+    is_prepared: bool,
     factory: InstructionInfoFactory,
     /// One element. It lies in the arena because a new cache is moved through small stacks.
     buffers: Array<Buffers>,
@@ -244,6 +245,16 @@ impl Cache {
         unsafe { Self::allocate(memory, has_suspend_word(host), tool) }.ok_or(Error::Memory)
     }
 
+    /// Must precede the first translation. It takes a millisecond, which a process that runs untranslated is spared.
+    #[inline]
+    pub(crate) fn prepare(&mut self, host: &impl Host) {
+        if !core::mem::replace(&mut self.is_prepared, true) {
+            host.before_first_translation();
+            self.factory = preallocated_factory();
+            self.clear_tables();
+        }
+    }
+
     /// # Safety
     /// As for [`Self::new`].
     unsafe fn allocate(memory: Memory, has_guards: bool, tool: &impl Tool) -> Option<Self> {
@@ -264,7 +275,7 @@ impl Cache {
         let stubs = Stubs::write(room.code, &mut marks, resumed.address(), tool)?;
         space.start_blocks_at(stubs.routines.end());
         let blocks = (capacity / BLOCK_BYTES_MIN).min(BLOCKS_MAX);
-        let mut cache = Self {
+        Some(Self {
             space,
             data: memory.data.addr().get()..memory.data.addr().get() + memory.data_bytes,
             routine_marks: marks.len(),
@@ -284,15 +295,14 @@ impl Cache {
             tables,
             has_guards,
             stubs,
-            factory: preallocated_factory(),
+            is_prepared: false,
+            factory: InstructionInfoFactory::new(),
             buffers,
             decoded: NonNull::from(&mut decoded[0]),
             is_translating: false,
             view: 0,
             emptied: 0,
-        };
-        cache.clear_tables();
-        Some(cache)
+        })
     }
 
     fn clear_tables(&mut self) {
@@ -348,7 +358,7 @@ impl Cache {
 }
 
 /// Returns a factory whose vectors are already large enough for any user-mode instruction, so that translation never
-/// allocates. `vzeroupper` has the longest register list.
+/// allocates. `vzeroupper` has the longest register list. Decoding it also builds the decoder's tables.
 fn preallocated_factory() -> InstructionInfoFactory {
     const VZEROUPPER: [u8; 3] = [0xC5, 0xF8, 0x77];
     let mut factory = InstructionInfoFactory::new();

@@ -4,6 +4,8 @@
 //! passed to the host or the tool. One lock protects the cache. That is enough because code is translated once, after
 //! which threads rarely enter the dispatcher.
 
+mod own_host;
+
 use crate::cache::{Cache, Memory, Sources};
 use crate::clean_call::{CleanCall, XsaveLayout};
 use crate::context_switch::kernel_boundary::SYSCALL_RETURNED;
@@ -12,12 +14,11 @@ use crate::error::Error;
 use crate::host::{EventAction, Host};
 use crate::layout::Rights;
 use crate::memory::{RemoteToolMemory, ToolMemory};
-use crate::process::emulation::Kernel;
 use crate::process::emulation::interrupts::FAULTED;
-use crate::process::protection::{Protector, REOPENED};
+use crate::process::emulation::untranslated::INTERRUPTED;
+use crate::process::protection::REOPENED;
 use crate::process::{Process, SYSCALL_BYTES};
 use crate::routine::{CLEAN_CALL, CLEAN_CALL_GENERAL, CLEAN_CALL_LIGHT, CLEAN_CALL_SSE};
-use crate::schedule::Scheduler;
 use crate::spill_area::{AREA_BYTES, Area, Context};
 use crate::stubs::{INDIRECT, INDIRECT_GUARDED};
 use crate::tool::Tool;
@@ -25,6 +26,7 @@ use crate::translate::{BlockExit, ExitKind, Prologue};
 use core::ops::Range;
 use core::ptr::NonNull;
 use core::sync::atomic::{AtomicUsize, Ordering};
+use own_host::EngineHost;
 use relive_sys::sync::lock::Lock;
 
 /// A binary translator and its code cache.
@@ -71,7 +73,7 @@ pub struct Usage {
 impl<H: Host, T: Tool> Engine<H, T> {
     /// Creates a translator with an empty cache.
     ///
-    /// During this call iced allocates its tables and two vectors from the global allocator. Afterwards translation
+    /// Before the first translation iced allocates its tables and two vectors from the global allocator. Afterwards it
     /// allocates nothing, unless an instruction has more operands than those vectors hold.
     ///
     /// # Safety
@@ -83,10 +85,12 @@ impl<H: Host, T: Tool> Engine<H, T> {
         let vector_mask = context_switch::vector_mask().ok_or(Error::NoVectorState)?;
         let start = memory.code.as_ptr().addr() as u64;
         // SAFETY: guaranteed by the caller.
-        let cache = unsafe { Cache::new(memory, &host, &tool)? };
+        let mut cache = unsafe { Cache::new(memory, &host, &tool)? };
         let resume = cache.stubs.resume;
-        // The decoder builds its tables on first use, which must not happen in a signal handler.
-        let _tables = iced_x86::Decoder::new(64, &[0x90], iced_x86::DecoderOptions::NONE).decode();
+        // It must not happen in a signal handler. Under a kernel none of those translates.
+        if host.kernel().is_none() {
+            cache.prepare(&host);
+        }
         let range = start..start + memory.code_bytes as u64;
         Ok(Self {
             host,
@@ -271,6 +275,10 @@ impl<H: Host, T: Tool> Engine<H, T> {
     /// whether its ticks count there.
     pub(crate) fn find(&self, area: &mut Area, ip: u64, from: Arrival) -> bool {
         area.context.ip = ip;
+        if self.runs_untranslated() {
+            area.target = ip;
+            return true;
+        }
         let found = self.with_room(area, |cache, was_emptied| {
             self.translated(cache, ip, if was_emptied { Arrival::Dispatcher } else { from })
         });
@@ -322,6 +330,9 @@ impl<H: Host, T: Tool> Engine<H, T> {
         }
         if area.exit == FAULTED {
             return self.serve_fault(area);
+        }
+        if area.exit == INTERRUPTED {
+            return self.serve_interruption(area);
         }
         if area.exit == REOPENED {
             return self.repeat_write(area);
@@ -455,38 +466,9 @@ impl<H: Host, T: Tool> Engine<H, T> {
             crate::process::signals::order_deferred(area);
             if let Some(block) = block {
                 area.hide_trap_flag();
+                engine.watch_untranslated(area);
                 block.leave();
             }
         }
-    }
-}
-
-/// The engine's host, except that `is_outside` also covers the translator's own native return address.
-struct EngineHost<'a, H, T>(&'a Engine<H, T>);
-
-impl<H: Host, T: Tool> Host for EngineHost<'_, H, T> {
-    fn read(&self, address: u64, into: &mut [u8]) -> usize {
-        self.0.host.read(address, into)
-    }
-
-    unsafe fn read_directly(&self, address: u64, into: &mut [u8]) -> usize {
-        // SAFETY: guaranteed by the caller.
-        unsafe { self.0.host.read_directly(address, into) }
-    }
-
-    fn is_outside(&self, address: u64) -> bool {
-        self.0.is_outside(address)
-    }
-
-    fn scheduler(&self) -> Option<&dyn Scheduler> {
-        self.0.host.scheduler()
-    }
-
-    fn kernel(&self) -> Option<&dyn Kernel> {
-        self.0.host.kernel()
-    }
-
-    fn protector(&self) -> Option<&dyn Protector> {
-        self.0.host.protector()
     }
 }

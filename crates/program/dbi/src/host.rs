@@ -88,6 +88,9 @@ pub trait Host: Sync {
         None
     }
 
+    /// Called once, before the decoder allocates its tables.
+    fn before_first_translation(&self) {}
+
     /// Called just before the calling thread executes `exit_group`.
     fn process_ends(&self) {}
 

@@ -75,7 +75,7 @@ pub use reclaim::outside_cache;
 pub use register::{Gpr, GprSet};
 pub use routine::RoutineWriter;
 pub use schedule::{
-    BUDGET_MAX, COUNTDOWN_DEPTHS, COUNTDOWNS, Cause, Countdown, Countdowns, MemoryOperand, Pace, PointKind, Progress,
+    BUDGET_MAX, CONDITIONS_MAX, COUNTDOWN_DEPTHS, COUNTDOWNS, Cause, Countdown, Countdowns, Equality, MemoryOperand, Pace, Place, PointKind, Progress,
     Scheduler, SyscallAction, blocks_signals, deferred_signal, leave_lsl_alone,
 };
 pub use thread::Thread;

@@ -122,6 +122,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         let suspend_word = self.host.scheduler().and_then(Scheduler::suspend_word).unwrap_or(0);
         let key = syscall::combine_key(cache.key(), suspend_word.cast_unsigned().into());
         if let Some(fd) = self.host.open_saved_cache(key) {
+            cache.prepare(&self.host);
             // SAFETY: no thread has entered the cache, and the host vouches for the file.
             unsafe { cache.load(&self.host, fd) };
             syscall::close(fd);

@@ -87,6 +87,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
         add: impl Fn(&mut Cache, bool) -> Result<R, Error>,
     ) -> Result<R, Error> {
         let mut cache = self.lock_claimed(area);
+        cache.prepare(&self.host);
         area.emptied = cache.emptied;
         let mut found = add(&mut cache, false);
         if matches!(found, Err(Error::CodeFull | Error::DataFull)) {

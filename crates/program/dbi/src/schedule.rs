@@ -26,6 +26,9 @@ use core::ops::Range;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind};
 
+/// The number of conditions that a breakpoint can have.
+pub const CONDITIONS_MAX: usize = 8;
+
 static EMULATES_LSL: AtomicBool = AtomicBool::new(true);
 
 /// From now on `lsl` is translated like any other instruction, for a host that has no recorded results of it.
@@ -55,6 +58,12 @@ pub trait Scheduler: Sync {
     /// The number of the [`Countdown`] for a point or a breakpoint at `address`. Without one a thread stops there each time.
     fn countdown(&self, address: u64) -> Option<usize> {
         let _ = address;
+        None
+    }
+
+    /// Condition `index` of the breakpoint at `address`. A thread stops there only if all of them hold.
+    fn condition(&self, address: u64, index: usize) -> Option<Equality> {
+        let _ = (address, index);
         None
     }
 
@@ -118,6 +127,23 @@ pub enum PointKind {
     Atomic,
     /// Any other instruction that accesses memory and does not branch.
     Access,
+}
+
+/// A condition of a breakpoint: the place has this value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Equality(pub Place, pub u64);
+
+/// What an [`Equality`] reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// The general register with this number.
+    General(u8),
+    /// The lowest eight bytes of the vector register with this number, which is below 16.
+    Vector(u8),
+    /// The byte at this address, which must be readable.
+    Byte(u64),
+    /// Eight bytes from there.
+    Word(u64),
 }
 
 /// Why a thread has stopped.

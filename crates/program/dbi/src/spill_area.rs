@@ -12,6 +12,7 @@ use crate::assembler::Operand;
 use crate::process::emulation::ThreadBlock;
 use crate::schedule::Progress;
 use core::mem::offset_of;
+use core::sync::atomic::AtomicBool;
 use relive_sys::linux::signal::Info;
 
 /// Number of 64-bit slots that a tool has in each spill area.
@@ -94,6 +95,8 @@ pub(crate) struct Area {
     /// Whether the program has set the trap flag, and whether it was set when the last instruction began.
     pub(crate) has_trap_flag: bool,
     pub(crate) is_trap_due: bool,
+    /// Whether the thread is in untranslated code at the host's wish, or on its way there.
+    pub(crate) is_untranslated: AtomicBool,
     /// The signal that made `blocked` nonzero, or 0.
     pub(crate) deferred_signal: u32,
     /// During a system call that returns through the dispatcher: the cache address after that call. Otherwise 0.

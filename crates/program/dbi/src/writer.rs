@@ -219,6 +219,6 @@ impl<'a> Writer<'a> {
 }
 
 /// The spill slot of `register`.
-fn spill_slot(register: Gpr) -> Operand {
+pub(crate) fn spill_slot(register: Gpr) -> Operand {
     Operand::area(SPILL + usize::from(register.number()) * 8)
 }

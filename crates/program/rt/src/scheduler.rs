@@ -171,12 +171,12 @@ impl Serial {
         self.progress().register_addresses()
     }
 
-    fn progress(&self) -> &'static Progress {
+    pub(crate) fn progress(&self) -> &'static Progress {
         self.progress.get().expect("the thread is under the scheduler")
     }
 
     /// The number of ticks since the last anchor.
-    fn ticks(&self) -> u64 {
+    pub(crate) fn ticks(&self) -> u64 {
         self.progress().ticks().wrapping_sub(self.base.get())
     }
 

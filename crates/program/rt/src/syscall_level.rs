@@ -20,6 +20,7 @@ mod sharing;
 pub(crate) mod snapshot;
 mod suspension;
 mod task;
+pub(crate) mod untranslated;
 mod vdso;
 
 use crate::environment::code::nondet_insns;
@@ -40,6 +41,7 @@ use relive_patch::handover::Handover;
 use relive_patch::nondet::NondetInsn;
 use relive_patch::syscalls::program_call;
 use relive_sys::abi::cpuid::Leaf;
+use relive_sys::linux::constants::SIGSYS;
 use relive_sys::linux::syscall::number::EXECVE;
 use relive_sys::linux::{signal, syscall, syscall_dispatch};
 use relive_trace::layout::end;
@@ -122,6 +124,7 @@ pub unsafe fn start(
             let context = snapshot::restore::process(task, &process);
             fail(dbi::emulator().start(&task.block, &context));
         }
+        untranslated::start(handover);
         actions::inherit(task, mask, handover.signals);
         task.begin(dispatch::program_pid());
         task.start.set(Start::Image(*image));
@@ -140,6 +143,11 @@ pub(crate) fn last_run_ends() {
             Task::live().for_each(futex::release_robust);
         }
     }
+}
+
+/// Gives the kernel the mask that the calling thread needs now.
+pub(crate) fn apply_signal_mask() {
+    actions::apply_mask(Task::current());
 }
 
 fn fail(why: impl core::fmt::Display) -> ! {
@@ -185,29 +193,50 @@ fn from_ucontext(mut saved: signal::Context) -> Context {
     Context { general, flags: *saved.flags_register() & writable | 0x202, ip: saved.pc() as u64 }
 }
 
+fn emulate_instruction(found: NondetInsn, context: &mut Context) {
+    let mut registers = to_ucontext(context);
+    // SAFETY: the translator has saved the vector registers in the image that `registers` names.
+    unsafe { nondet_insns::emulate(found, &mut registers, None) };
+    *context = from_ucontext(registers);
+}
+
 struct Emulation;
 
 impl Kernel for Emulation {
     fn system_call(&self, context: &mut Context) {
         let task = Task::current();
-        task.place.set(Place::Call { anchors: task.thread().serial.anchors() });
-        crashes::follow(task, context);
-        calls::handle(task, context);
-        task.place.set(Place::Program);
+        untranslated::around_call(task, context, |context| {
+            task.place.set(Place::Call { anchors: task.thread().serial.anchors() });
+            crashes::follow(task, context);
+            calls::handle(task, context);
+            task.place.set(Place::Program);
+        });
     }
 
     fn instruction(&self, context: &mut Context) {
         let mut code = [0; 16];
         let length = read_own_memory(context.ip, &mut code);
         let Some(found) = NondetInsn::at(&code[..length]) else { fail("it has an instruction with unknown prefixes") };
-        let mut registers = to_ucontext(context);
-        // SAFETY: the translator has saved the vector registers in the image that `registers` names.
-        unsafe { nondet_insns::emulate(found, &mut registers, None) };
-        *context = from_ucontext(registers);
+        emulate_instruction(found, context);
     }
 
     fn fault(&self, context: &mut Context, fault: &Fault) {
-        delivery::at_fault(Task::current(), context, fault);
+        let info = &fault.info;
+        if info.number as u32 == SIGSYS && info.code == syscall_dispatch::SYS_USER_DISPATCH && !info.is_int80() {
+            // The translator has not seen this call. If the thread made it again, its code might again be untranslated.
+            context.ip -= calls::SYSCALL_BYTES;
+            return self.system_call(context);
+        }
+        let task = Task::current();
+        untranslated::around_fault(task, context, fault, |context| delivery::at_fault(task, context, fault));
+    }
+
+    fn runs_untranslated(&self) -> bool {
+        untranslated::pace::is_untranslated()
+    }
+
+    fn interrupted(&self) {
+        untranslated::interrupted(Task::current());
     }
 
     fn emulates_trap_flag(&self) -> bool {
@@ -237,5 +266,6 @@ impl Kernel for Emulation {
         }
         actions::apply_mask(task);
         task.place.set(Place::Program);
+        untranslated::thread_starts(task);
     }
 }

@@ -4,7 +4,15 @@
 //! used. The entries are re-exports, so they cost nothing at run time and need no initialisation. None is on the inlined
 //! path of a mutex. Before adding one, try to move the item down or its caller up.
 
+// Calls from `state`.
+
+/// The runtime writes for the kernel, also to generated code that the translator has write-protected.
+pub(crate) use crate::tools::dbi::open_protected;
+
 // Calls from `tools`.
+
+/// A write to protected code must fault, and the syscall level keeps the signal masks.
+pub(crate) use crate::syscall_level::apply_signal_mask;
 
 /// The scheduler cannot control a thread that has left the translator.
 pub(crate) use crate::scheduler::leaving::leave_scheduler;
@@ -33,7 +41,10 @@ pub(crate) use crate::gate::replay::timed_waits::release_waiters as release_time
 pub(crate) use crate::environment::output::fd_table::echo_target;
 
 /// At the syscall level the scheduler knows when a signal is due, but not the program's handlers.
-pub(crate) use crate::syscall_level::delivery::at_stop as deliver_signal;
+pub(crate) use crate::syscall_level::delivery::{at_stop as deliver_signal, give_back_blocked_signal};
+
+/// A process that runs untranslated has no position at most stops, and needs traps in the code that the environment maps.
+pub(crate) use crate::syscall_level::untranslated;
 
 /// The scheduler knows the moments for snapshots, but not what they hold.
 pub(crate) use crate::syscall_level::snapshot::{

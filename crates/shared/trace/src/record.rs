@@ -95,6 +95,9 @@ pub const INHERITED: u16 = 0xFFE3;
 /// The first record of a thread that is restored from a snapshot. Its steps are the events before that, and the result is
 /// their check hash.
 pub const RESTORED: u16 = 0xFFE4;
+/// At the syscall level: a process that has run untranslated counts its ticks from here on. The result is the thread's number
+/// of anchors. The data, if there is any, is a [snapshot](crate::snapshot) of the state that it had reached since the last one.
+pub const TRANSLATION: u16 = 0xFFE7;
 
 /// Pseudo system call: the previous `mremap` extended a shared mapping over more of its file. The bytes are as for a new
 /// mapping of that part, and the result is its offset in the file. An event on the file follows.
@@ -115,6 +118,7 @@ pub fn name_of(number: u16) -> Option<&'static str> {
         DELIVERY => Some("signal delivery"),
         INHERITED => Some("inherited signals"),
         RESTORED => Some("snapshot"),
+        TRANSLATION => Some("translation"),
         BUS_ERROR => Some("bus error"),
         _ => instruction::name(number),
     }

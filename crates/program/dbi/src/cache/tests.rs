@@ -74,8 +74,11 @@ fn memory() -> Memory {
 }
 
 fn new_cache() -> Cache {
+    let host = Bytes { start: 0, bytes: Vec::new() };
     // SAFETY: the memory is never freed.
-    unsafe { Cache::new(memory(), &Bytes { start: 0, bytes: Vec::new() }, &Plain) }.expect("a cache")
+    let mut cache = unsafe { Cache::new(memory(), &host, &Plain) }.expect("a cache");
+    cache.prepare(&host);
+    cache
 }
 
 /// Translates the host's bytes as the target of an indirect branch.

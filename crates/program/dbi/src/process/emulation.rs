@@ -6,6 +6,7 @@
 
 pub(crate) mod interrupts;
 pub(crate) mod trap_flag;
+pub(crate) mod untranslated;
 
 use crate::context_switch::{self, kernel_boundary};
 use crate::engine::{Arrival, Engine};
@@ -15,6 +16,7 @@ use crate::spill_area::{Area, Context};
 use crate::tool::Tool;
 use core::arch::asm;
 use core::cell::Cell;
+use core::ops::Range;
 use core::sync::atomic::{AtomicBool, Ordering};
 use interrupts::Fault;
 use relive_sys::linux::constants::neg_errno::{EAGAIN, ENOMEM};
@@ -38,6 +40,13 @@ pub trait Kernel: Sync {
 
     /// Called first in each thread and `vfork` child. A tick follows.
     fn starts(&self);
+
+    /// Whether the program continues untranslated, without ticks. The host must have made each system call and each
+    /// nondeterministic instruction fault, and then gets them through [`Self::fault`].
+    fn runs_untranslated(&self) -> bool;
+
+    /// Called when a signal has arrived in untranslated code. A tick follows.
+    fn interrupted(&self);
 }
 
 /// A thread's state under a [`Kernel`]. The host's thread pointer points into it.
@@ -105,6 +114,12 @@ impl ThreadBlock {
         self.has_signal.load(Ordering::Acquire).then(|| self.signal.get())
     }
 
+    /// Makes `info` the signal that has arrived. There must be none, and all signals must be blocked.
+    pub fn put_signal(&self, info: Info) {
+        self.signal.set(info);
+        assert!(!self.has_signal.swap(true, Ordering::AcqRel), "a thread stores one signal at a time");
+    }
+
     /// Removes that signal. The caller then has to set the signal mask.
     pub fn take_signal(&self) -> Option<Info> {
         self.signal().inspect(|_| self.has_signal.store(false, Ordering::Release))
@@ -144,6 +159,15 @@ pub trait Emulator: Sync {
 
     /// Discards the translations of the instruction at `ip`, because the tool now has other code for it.
     fn retranslate(&self, ip: u64);
+
+    /// Makes the [protected](crate::Protector) pages in `range` writable again. Returns whether there were any.
+    fn open_protected(&self, range: &Range<u64>) -> bool;
+
+    /// Whether pages may be protected. The host must then keep `SIGSEGV` unblocked.
+    fn protects(&self) -> bool;
+
+    /// Makes all protected pages writable for good.
+    fn stop_protecting(&self);
 
     /// The handler to install for signals. It needs an alternate stack, and all signals blocked.
     fn handler(&self) -> Handler;
@@ -237,6 +261,18 @@ impl<H: Host, T: Tool> Emulator for Engine<H, T> {
 
     fn retranslate(&self, ip: u64) {
         self.flush(&(ip..ip.saturating_add(1)));
+    }
+
+    fn open_protected(&self, range: &Range<u64>) -> bool {
+        self.is_protecting() && self.open_pages(range)
+    }
+
+    fn protects(&self) -> bool {
+        self.is_protecting()
+    }
+
+    fn stop_protecting(&self) {
+        self.end_protection();
     }
 
     fn handler(&self) -> Handler {

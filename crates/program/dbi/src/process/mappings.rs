@@ -163,6 +163,12 @@ impl<H: Host, T: Tool> Engine<H, T> {
         self.cache.lock().layout.code_kind(address).is_some()
     }
 
+    /// Opens the protected pages whose mapping the host is about to change.
+    pub(super) fn open_remapped(&self, number: usize, area: &Area) {
+        let call = MappingCall::of(number, [0, 1, 2, 3, 4, 5].map(|index| area.argument(index)));
+        call.changes.iter().filter(|range| !range.is_empty()).for_each(|range| _ = self.open_pages(range));
+    }
+
     /// Like [`Self::change_mapping`], for a call that the host has made while no other thread ran.
     pub(super) fn note_mapping(&self, number: usize, arguments: [u64; 6], result: i64) {
         let call = MappingCall::of(number, arguments);
@@ -174,6 +180,9 @@ impl<H: Host, T: Tool> Engine<H, T> {
         if call.maps() || call.changes.iter().any(|range| cache.layout.concerns(range)) {
             let before = cache.layout.mapped(arguments[0]);
             call.update_layout(&mut cache.layout, result, before);
+        }
+        if call.maps() && arguments[2] & (PROT_WRITE | PROT_EXEC) == PROT_WRITE | PROT_EXEC {
+            self.process.protection.note_writable_code();
         }
     }
 

@@ -4,6 +4,7 @@
 //! - That fault comes at other moments in a replay than in the recording, so its frame must not land on the program's
 //!   stack (see [`signal_stack`]).
 //! - The kernel would fail instead of faulting. So memory that a system call may write to is never protected.
+//! - Under a [`Kernel`](crate::Kernel) all frames go to a stack of the host anyway, and the host keeps the signal masks.
 //! - A program that does something with which this cannot be hidden gets no protection from then on.
 
 pub(super) mod signal_stack;
@@ -34,6 +35,9 @@ const SIGCANCEL: usize = 32;
 pub trait Protector: Sync {
     /// Whether the host keeps `SIGSEGV` unblocked while the program's code runs, from each thread's next system call on.
     fn keeps_faults_unblocked(&self) -> bool;
+
+    /// Under a [`Kernel`](crate::Kernel): called in each thread before it first runs with protected pages.
+    fn unblock_faults(&self);
 
     /// An address in the main thread's stack.
     fn main_stack(&self) -> u64;
@@ -73,6 +77,10 @@ impl Protection {
     }
 }
 
+fn pages(range: &Range<u64>) -> Range<u64> {
+    page_of(range.start).start..page_of(range.end.max(1) - 1).end
+}
+
 impl<H: Host, T: Tool> Engine<H, T> {
     fn protection(&self) -> &Protection {
         &self.process.protection
@@ -104,6 +112,18 @@ impl<H: Host, T: Tool> Engine<H, T> {
             Phase::Active => cache.protect(ip),
             Phase::Ended => {}
         }
+    }
+
+    pub(super) fn is_protecting(&self) -> bool {
+        self.protection().phase() == Phase::Active
+    }
+
+    /// Opens the pages that `range` touches. Returns whether one was protected.
+    pub(super) fn open_pages(&self, range: &Range<u64>) -> bool {
+        let mut cache = self.cache.lock();
+        let before = cache.openings;
+        cache.open(&pages(range));
+        cache.openings != before
     }
 
     /// Opens all pages for good.
@@ -145,7 +165,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
     /// `SIGSEGV`.
     pub(crate) fn after_stop(&self, area: &Area) {
         let is_new = self.protection().phase() == Phase::Active && !area.has_signal_stack;
-        if is_new && area.blocked == 0 && signal::is_blocked(SIGSEGV) {
+        if is_new && self.host.kernel().is_none() && area.blocked == 0 && signal::is_blocked(SIGSEGV) {
             self.end_protection();
         }
     }
@@ -156,15 +176,14 @@ impl<H: Host, T: Tool> Engine<H, T> {
         let is_needed = protection.has_writable_code.load(Relaxed) && protection.phase() != Phase::Ended;
         let (Some(protector), true) = (self.host.protector(), is_needed) else { return };
         let arguments = core::array::from_fn(|index| area.argument(index) as usize);
-        let pages = |range: Range<u64>| page_of(range.start).start..page_of(range.end.max(1) - 1).end;
         if number == MADVISE {
             // It may replace the code with zeroes.
             let start = area.argument(0);
-            return self.cache.lock().open(&pages(start..start.saturating_add(area.argument(1))));
+            return self.cache.lock().open(&pages(&(start..start.saturating_add(area.argument(1)))));
         }
         // The call may block, and write at any later time.
         protector.outputs(number, &arguments, &mut |range| {
-            let range = pages(range);
+            let range = pages(&range);
             let mut cache = self.cache.lock();
             cache.open(&range);
             cache.layout.share_writable_code(&range);
@@ -193,7 +212,9 @@ impl<H: Host, T: Tool> Engine<H, T> {
         // The write may change the rest of its own block, so the thread must leave that.
         // SAFETY: the thread is attached. One that was in the cache does not use the fields that are written.
         unsafe {
-            cancel_deferral(area);
+            if self.host.kernel().is_none() {
+                cancel_deferral(area);
+            }
             if self.recover(&mut program) {
                 write_ucontext(context, &program);
                 context.set_pc(context_switch::leave());

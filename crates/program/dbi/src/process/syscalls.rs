@@ -59,6 +59,11 @@ impl<H: Host, T: Tool> Engine<H, T> {
         if self.host.kernel().is_some() {
             // Linux returns to the next instruction without a trap.
             area.is_trap_due = false;
+            let number = area.context.general[0] as u32 as usize;
+            self.open_outputs(number, area);
+            if self.is_protecting() && matches!(number, MMAP | MUNMAP | MPROTECT | PKEY_MPROTECT | MREMAP | SHMAT) {
+                self.open_remapped(number, area);
+            }
             return self.emulate(area, true, |kernel, context| kernel.system_call(context));
         }
         if area.dispatched && !is_own_code(out.ip as usize) {

@@ -128,6 +128,7 @@ impl<H: Host, T: Tool> Engine<H, T> {
                 block.enter();
                 engine.emulate(area, true, |kernel, _| kernel.starts());
                 area.hide_trap_flag();
+                engine.watch_untranslated(area);
                 return block.leave();
             }
         }

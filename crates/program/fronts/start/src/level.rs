@@ -44,6 +44,11 @@ fn bypasses_pthreads(file: &[u8]) -> bool {
     clones && !has_threads() || cancels && sets_type && !reports_crashes
 }
 
+/// Whether a program at the syscall level runs untranslated until it needs the scheduler.
+pub(crate) fn starts_untranslated() -> bool {
+    files::has_flag(flag::SYSCALL) && files::has_flag(flag::AUTO)
+}
+
 /// `head` is the start of the file `program`. `loader` is its dynamic loader, if it has one.
 pub(crate) fn is_syscall_level(program: u32, head: &[u8], loader: Option<u32>) -> bool {
     /// glibc's loader has this version from the oldest release on that the preloaded library knows.

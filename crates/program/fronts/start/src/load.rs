@@ -56,7 +56,8 @@ pub(crate) fn program(path: &CStr, fd: u32, head: &[u8], scratch: &mut Scratch, 
     let name = elf.interpreter(head).map(|place| read_name(fd, place, scratch));
     let opened = name.map(|name| (name, script::open(name, scratch, handover)));
     let is_syscall_level = level::is_syscall_level(fd, head, opened.map(|(_, (loader, _))| loader));
-    if is_syscall_level {
+    let is_writable_code = |segment: Segment| segment.flags & (EXECUTABLE | WRITABLE) == EXECUTABLE | WRITABLE;
+    if is_syscall_level && (!level::starts_untranslated() || segments().any(is_writable_code)) {
         // The translator sees those instructions.
         handover.patched_sites = None;
     }

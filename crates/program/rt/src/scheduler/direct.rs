@@ -62,6 +62,21 @@ pub(crate) fn enters_kernel(number: usize, arguments: &[usize; 6]) -> Option<Sys
     if diversion::is_on() { action } else { None }
 }
 
+/// Whether gdb has taken the process out of its recording.
+pub(crate) fn is_diverted() -> bool {
+    diversion::is_on()
+}
+
+/// Whether a replay has to see the program's instructions.
+pub(crate) fn watches_instructions() -> bool {
+    Hooks.names_instructions(&(0..u64::MAX))
+}
+
+/// Whether a replayed thread gets a signal before its next anchor.
+pub(crate) fn is_signal_due(thread: &Thread) -> bool {
+    matches!(thread.serial.replaying.next(), Some(Entry::Signal(at, ..)) if at.anchors == thread.serial.anchors())
+}
+
 /// Whether the calling thread may touch what its process's threads share: it has a run, or uses that of its `vfork` parent.
 pub(crate) fn has_run() -> bool {
     match hooks::owner(progress()) {

@@ -13,9 +13,10 @@ use crate::state::thread::Thread;
 use crate::state::{control, log, opaque};
 use crate::tools::dbi;
 use crate::upcalls::functions::points;
+use crate::upcalls::untranslated::{self, search};
 use core::ops::{Range, RangeInclusive};
 use core::sync::atomic::Ordering::Relaxed;
-use relive_dbi::{Cause, Context, Gpr, Pace, PointKind, Progress, Scheduler, SyscallAction};
+use relive_dbi::{Cause, Context, Equality, Gpr, Pace, PointKind, Progress, Scheduler, SyscallAction};
 use relive_patch::syscalls::program_call::is_program_syscall;
 use relive_strategy::Decision;
 use relive_sys::abi::tls;
@@ -93,12 +94,19 @@ impl Scheduler for Hooks {
         let is_delayed = names_calls && policy::is_named(address) || super::stalls::is_listed(address);
         debugger::is_breakpoint(address)
             || points::is_entry(address)
+            || search::address() == Some(address)
             || (is_delayed || holds::is_site(address) || inspection::is_breakpoint(address))
                 && code::is_counted(address as usize)
     }
 
     fn countdown(&self, address: u64) -> Option<usize> {
         (policy::is_chaotic() && !code::is_pause(address)).then(|| sampling::number_of(address))
+    }
+
+    fn condition(&self, address: u64, index: usize) -> Option<Equality> {
+        let is_wanted_anyway =
+            debugger::is_breakpoint(address) || inspection::is_breakpoint(address) || inspection::is_point(address);
+        search::condition(address, index).filter(|_| !is_wanted_anyway)
     }
 
     fn has_points_at_stores(&self) -> bool {
@@ -113,6 +121,7 @@ impl Scheduler for Hooks {
         control::has_gdb_server()
             || policy::names_any(code)
             || holds::has_sites()
+            || search::address().is_some_and(|address| code.contains(&address))
             || policy::has_option(option::INSPECTS)
     }
 
@@ -265,6 +274,7 @@ impl Scheduler for Hooks {
 fn stop_once(progress: &Progress, context: &mut Context, cause: Cause) -> Pace {
     let scheduled = || if diversion::is_on() || opaque::is_on() { None } else { owner(progress) };
     let schedule = |context: &mut Context| match scheduled() {
+        Some(thread) if let Some(pace) = untranslated::at_stop(thread, context, cause) => pace,
         Some(thread) if follows_schedule() => {
             inspection::before_stop(thread, context);
             let pace = replaying::stop(thread, context);

@@ -14,7 +14,7 @@ use crate::state::cell::OnlyCells;
 use crate::state::invariant::{self, Invariant};
 use crate::state::thread::Thread;
 use crate::state::{control, level};
-use crate::upcalls::positioned;
+use crate::upcalls::{self, positioned};
 use core::cell::Cell;
 use core::ptr::null_mut;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
@@ -440,7 +440,7 @@ pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace
     }
     send_positioned_signal(thread, ip);
     // At a point, registers that the program no longer needs may have other values than in a replay.
-    if cause == Cause::Due && has_arrived_signal() {
+    if cause == Cause::Due && has_arrived_signal() && !upcalls::give_back_blocked_signal() {
         direct::deliver(thread, context);
     }
     set_budget(thread);

@@ -95,6 +95,10 @@ impl State {
         (next + self.rest.get().remaining()) as u64
     }
 
+    pub(super) fn next(&self) -> Option<Entry> {
+        self.next.get()
+    }
+
     pub(super) fn has_run(&self) -> bool {
         self.held.get().is_some()
     }

@@ -1,5 +1,7 @@
 //! Reads and writes addresses that may be unmapped, with `process_vm_readv` and `process_vm_writev` on this process.
 
+use super::level::is_syscall_level;
+use crate::upcalls;
 use relive_sys::image::address_map::{STACK_END, STACK_MAX};
 use relive_sys::linux::constants::PAGE;
 use relive_sys::linux::constants::neg_errno::EFAULT;
@@ -8,13 +10,21 @@ use relive_sys::linux::syscall::{self, syscall6};
 
 /// Reads memory that may not be mapped. Returns `false` if it is not.
 pub fn read(address: usize, bytes: &mut [u8]) -> bool {
-    copy(PROCESS_VM_READV, address, bytes.as_mut_ptr().addr(), bytes.len())
+    if !is_syscall_level() || bytes.len() > PAGE {
+        return copy(PROCESS_VM_READV, address, bytes.as_mut_ptr().addr(), bytes.len());
+    }
+    let is_mapped = is_readable(address, bytes.len());
+    if is_mapped {
+        // SAFETY: at this level no other thread of the program runs, so the range stays readable.
+        unsafe { core::ptr::copy(address as *const u8, bytes.as_mut_ptr(), bytes.len()) };
+    }
+    is_mapped
 }
 
 /// Writes memory that may not be mapped or writable. Returns `false` if it is not.
 pub(crate) fn write(address: usize, bytes: &[u8]) -> bool {
     let try_write = || copy(PROCESS_VM_WRITEV, address, bytes.as_ptr().addr(), bytes.len());
-    try_write() || extend_stack(address) && try_write()
+    try_write() || (extend_stack(address) || upcalls::open_protected(address, bytes.len())) && try_write()
 }
 
 /// Lets the main stack grow down to `address`, which `process_vm_writev` does not do. Returns false for other addresses.

@@ -5,7 +5,7 @@
 
 use super::memory::{Outcome, Plain, load_given, store_wanted};
 use super::task::Task;
-use super::{is_replay, recorded};
+use super::{is_replay, recorded, untranslated};
 use crate::gate::operation;
 use crate::scheduler;
 use crate::state::arena;
@@ -15,11 +15,11 @@ use relive_dbi::FAULT_SIGNALS;
 use relive_sys::linux::action;
 use relive_sys::linux::constants::neg_errno::{EINVAL, ENOMEM, EPERM};
 use relive_sys::linux::constants::{
-    SA_ONSTACK, SA_RESTART, SIG_BLOCK, SIG_DFL, SIG_IGN, SIG_SETMASK, SIG_UNBLOCK, SIGCHLD, SIGKILL, SIGSTOP, SIGURG,
+    SA_ONSTACK, SA_RESTART, SIG_BLOCK, SIG_DFL, SIG_IGN, SIG_SETMASK, SIG_UNBLOCK, SIGCHLD, SIGKILL, SIGSEGV, SIGSTOP, SIGURG,
     SIGWINCH,
 };
 use relive_sys::linux::signal::inherited::Inherited;
-use relive_sys::linux::signal::{self, bit, numbers};
+use relive_sys::linux::signal::{self, Info, bit, numbers};
 use relive_sys::linux::syscall::number::RT_SIGACTION;
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_trace::record::INHERITED;
@@ -107,6 +107,9 @@ impl Actions {
         if new.handler > SIG_IGN {
             operation::Action::InstallsHandler(signal).report();
         }
+        if signal == SIGSEGV && new.handler == SIG_IGN {
+            dbi::emulator().stop_protecting();
+        }
         if !is_replay() {
             install(signal, new);
         }
@@ -184,11 +187,16 @@ pub(super) fn block_all(task: &Task, unwanted: u64) {
     syscall::set_signal_mask(u64::MAX);
     let Some(info) = task.block.signal().filter(|info| bit(info.number as u32) & unwanted != 0) else { return };
     task.block.take_signal();
+    give_back(&info);
+}
+
+/// Makes a signal that the kernel has delivered pending again. It must be blocked.
+pub(super) fn give_back(info: &Info) {
     if info.is_process_directed(syscall::getpid()) {
-        signal::queue_to_process(syscall::gettid(), &info);
+        signal::queue_to_process(syscall::gettid(), info);
     } else {
-        signal::queue(syscall::getpid(), syscall::gettid(), &info);
-        relive_dbi::move_to_front(&info);
+        signal::queue(syscall::getpid(), syscall::gettid(), info);
+        relive_dbi::move_to_front(info);
     }
 }
 
@@ -200,6 +208,8 @@ pub(super) fn apply_mask(task: &Task) {
     }
     let mask = task.state.mask.get();
     block_all(task, mask);
+    let for_protection = if dbi::emulator().protects() { bit(SIGSEGV) } else { 0 };
+    let mask = mask & !(untranslated::reserved_signals() | for_protection);
     syscall::set_signal_mask(if task.block.signal().is_some() { mask | !FAULT_SIGNALS } else { mask });
 }
 

@@ -201,7 +201,7 @@ pub(super) fn pass_on(task: &Task, number: usize, arguments: &[usize; 6]) -> isi
     result
 }
 
-fn mask_at(place: SignalMask, arguments: &[usize; 6]) -> Outcome<u64> {
+pub(super) fn mask_at(place: SignalMask, arguments: &[usize; 6]) -> Outcome<u64> {
     let address = arguments[place.argument()];
     load(if let SignalMask::Indirect(_) = place { load(address)? } else { address })
 }

@@ -5,7 +5,7 @@
 
 use super::actions::{self, Action, Actions, is_signal};
 use super::task::Task;
-use super::{RAX, RSP, calls, crashes, exiting, follows_kernel_rules, frame, is_replay};
+use super::{RAX, RSP, crashes, exiting, follows_kernel_rules, frame, is_replay, untranslated};
 use crate::gate::kernel_clock;
 use crate::gate::replay::syscalls as replayed;
 use crate::scheduler::{self, direct};
@@ -13,6 +13,7 @@ use crate::state::control::{self, Mode};
 use crate::state::invariant::{self, Invariant};
 use crate::state::{log, thread};
 use crate::stream::writer;
+use crate::tools::dbi;
 use relive_dbi::{Context, Fault};
 use relive_sys::linux::constants::neg_errno::ENOSYS;
 use relive_sys::linux::constants::{SA_NODEFER, SA_RESETHAND, SI_KERNEL, SIG_DFL, SIGBUS, SIGSEGV, SIGSYS};
@@ -68,7 +69,20 @@ pub(crate) fn at_stop(context: &mut Context) {
     if invariant::check(arrived.is_some() || is_replay(), Invariant::SignalHasArrived) {
         // A replay takes the signal from the record.
         at_position(task, context, without_details(arrived.unwrap_or(Info::new(0, 0))));
+        untranslated::leave_kernel(task, context);
     }
+}
+
+/// Leaves the signal that has arrived to the kernel if the program blocks it, which the kernel has not done because of
+/// write-protected code. Returns whether it was such a signal.
+pub(crate) fn give_back_blocked_signal() -> bool {
+    let task = Task::current();
+    let is_returned = task.has_blocked_signal();
+    if is_returned {
+        dbi::emulator().stop_protecting();
+        actions::apply_mask(task);
+    }
+    is_returned
 }
 
 /// A signal that no instruction has raised.
@@ -89,7 +103,7 @@ fn at_position(task: &Task, context: &mut Context, signal: Fault) {
 pub(super) fn at_fault(task: &Task, context: &mut Context, fault: &Fault) {
     let number = fault.info.number as u32;
     if number == SIGSYS && fault.info.code == SYS_USER_DISPATCH {
-        return at_hidden_call(task, context, &fault.info);
+        return refuse_32_bit_call(context);
     }
     if control::process_mode() == Mode::Off {
         return exiting::die(task, context, &fault.info);
@@ -102,15 +116,7 @@ pub(super) fn at_fault(task: &Task, context: &mut Context, fault: &Fault) {
     act(task, context, &signal);
 }
 
-/// Handles a system call that the translator has not seen.
-fn at_hidden_call(task: &Task, context: &mut Context, info: &Info) {
-    if !info.is_int80() {
-        // The thread has run natively, and the recording has ended there. If it made the call again, that code might
-        // again not be translated.
-        context.ip -= calls::SYSCALL_BYTES;
-        calls::handle(task, context);
-        return;
-    }
+fn refuse_32_bit_call(context: &mut Context) {
     if !is_replay() {
         log::line(format_args!(
             "process {}: its 32-bit system call can't be recorded and fails with ENOSYS",

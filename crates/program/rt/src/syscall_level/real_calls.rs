@@ -1,12 +1,14 @@
 //! Makes the system calls that the lower layers leave to the kernel, and tells the scheduler and the translator.
 
 use super::task::{BUFFER_BYTES, Task};
-use super::{actions, is_replay, vdso};
+use super::{actions, is_replay, untranslated, vdso};
 use crate::scheduler::{self, direct};
 use crate::state::program_memory::Program;
 use crate::state::{checked_memory, vfork_child};
 use crate::tools::dbi;
+use relive_sys::linux::constants::SIGSEGV;
 use relive_sys::linux::constants::neg_errno::EFAULT;
+use relive_sys::linux::signal::{self, bit};
 use relive_sys::linux::syscall::number::{CLONE, EXECVE, EXECVEAT, EXIT_GROUP, FORK};
 use relive_sys::linux::syscall_dispatch::plain_call;
 use relive_syscall_table::{Bytes, Output, Resolved, When};
@@ -18,6 +20,11 @@ pub(super) unsafe fn make(number: usize, arguments: &[usize; 6]) -> isize {
     let is_exec = matches!(number, EXECVE | EXECVEAT);
     if is_exec && is_replay() {
         actions::bequeath(task);
+    }
+    // The new image inherits the mask.
+    let blocks_faults = is_exec && dbi::emulator().protects() && task.state.mask.get() & bit(SIGSEGV) != 0;
+    if blocks_faults {
+        signal::block(SIGSEGV);
     }
     let mut staged = None;
     // SAFETY: guaranteed by the caller. Signals are blocked for a fork, and a staged output is as large as the program's.
@@ -39,7 +46,16 @@ pub(super) unsafe fn make(number: usize, arguments: &[usize; 6]) -> isize {
     };
     // The thread in whose place a `vfork` child runs goes on.
     let is_unseen = (is_exec || number == EXIT_GROUP) && vfork_child::is_child();
-    let result = if is_unseen { call(false) } else { direct::system_call(number, arguments, call) };
+    let result = if is_unseen {
+        call(false)
+    } else if untranslated::waits_alone(number) {
+        call(true)
+    } else {
+        direct::system_call(number, arguments, call)
+    };
+    if blocks_faults {
+        actions::apply_mask(task);
+    }
     staged.map_or(result, |staged| staged.finish(arguments, result))
 }
 

@@ -16,7 +16,8 @@ use crate::state::thread::Thread;
 use crate::tools::dbi;
 use core::cell::Cell;
 use core::sync::atomic::{AtomicBool, AtomicPtr, Ordering::Relaxed};
-use relive_dbi::ThreadBlock;
+use relive_dbi::{FAULT_SIGNALS, ThreadBlock};
+use relive_sys::linux::signal::bit;
 use relive_sys::linux::syscall::number::SIGALTSTACK;
 use relive_sys::linux::syscall::syscall6;
 
@@ -157,6 +158,13 @@ impl Task {
     pub(super) fn check_run(&self) {
         invariant::check(direct::has_run(), Invariant::TaskHasRun);
         invariant::check(self.state.tid.get() != 0, Invariant::TaskIsLive);
+    }
+
+    /// Whether a signal has arrived although the program blocks it. The runtime needs a few signals for its own faults.
+    pub(super) fn has_blocked_signal(&self) -> bool {
+        // A call such as `sigsuspend` has had another mask.
+        let mask = self.state.waiting_mask.get().unwrap_or(self.state.mask.get());
+        self.block.signal().is_some_and(|info| mask & FAULT_SIGNALS & bit(info.number as u32) != 0)
     }
 
     /// The tasks that have a thread.

@@ -70,9 +70,8 @@ impl Host for Process {
     }
 
     fn protector(&self) -> Option<&dyn Protector> {
-        // A debugger's checkpoints copy each thread's alternate stack, and at the syscall level the host makes its calls
-        // natively.
-        let is_serial = self.scheduler().is_some() && self.kernel().is_none() && !control::has_gdb_server();
+        // A debugger's checkpoints copy each thread's alternate stack, and a snapshot has the rights of each page.
+        let is_serial = self.scheduler().is_some() && !control::has_gdb_server() && !control::takes_snapshots();
         if is_serial { Some(&protector::Serial) } else { None }
     }
 
@@ -84,6 +83,10 @@ impl Host for Process {
 
     fn open_saved_cache(&self, key: u64) -> Option<u32> {
         saved::open(key ^ u64::from(self.scheduler().is_some_and(Scheduler::has_points_at_stores)))
+    }
+
+    fn before_first_translation(&self) {
+        memory::place_decoder();
     }
 
     fn process_ends(&self) {
@@ -236,6 +239,13 @@ pub(crate) fn create_emulator(instrumented: Option<&'static dyn Emulator>) -> Re
 pub(crate) fn emulator() -> &'static dyn Emulator {
     // SAFETY: the pointer is null, or a box that is never freed.
     *unsafe { EMULATOR.load(Ordering::Relaxed).as_ref() }.expect("the process has a translator")
+}
+
+/// Makes the pages writable that the translator has protected among these bytes. Returns whether there were any.
+pub(crate) fn open_protected(address: usize, bytes: usize) -> bool {
+    // SAFETY: the pointer is null, or a box that is never freed.
+    let emulator = unsafe { EMULATOR.load(Ordering::Relaxed).as_ref() };
+    emulator.is_some_and(|it| it.open_protected(&(address as u64..address.saturating_add(bytes) as u64)))
 }
 
 /// Discards the translations of `range`, unless an observer's tool has made them. Must run natively.

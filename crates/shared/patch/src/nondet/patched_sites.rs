@@ -96,6 +96,37 @@ impl PatchedSites {
         self.recorded_in(range).next().is_some()
     }
 
+    /// Whether `range` has sites.
+    pub fn has_any(&self, range: &Range<usize>) -> bool {
+        let mut addresses = self.used().iter().map(|site| site.address.load(Ordering::Acquire) & !UNRECORDED);
+        addresses.any(|address| address != 0 && range.contains(&address))
+    }
+
+    /// Gives all sites their original bytes, and forgets them. `restored` gets the address of each.
+    ///
+    /// # Safety
+    /// No thread may be running the code, whose pages must still be mapped as they were when they were patched.
+    pub unsafe fn restore(&self, mut restored: impl FnMut(usize)) {
+        let pages = |site: &PatchedSite| {
+            let address = site.address.load(Ordering::Relaxed) & !UNRECORDED;
+            address & !(PAGE - 1)..(address + TRAP.len()).next_multiple_of(PAGE)
+        };
+        for sites in self.used().chunk_by(|a, b| pages(a) == pages(b)).filter(|sites| pages(&sites[0]).start != 0) {
+            // SAFETY: guaranteed by the caller; the code is writable while it is changed.
+            unsafe {
+                assert!(protect(&pages(&sites[0]), ALL), "code that was patched can be patched again");
+                for site in sites {
+                    let address = site.address.load(Ordering::Relaxed) & !UNRECORDED;
+                    let original = site.bytes.load(Ordering::Relaxed).to_le_bytes();
+                    core::ptr::copy_nonoverlapping(original.as_ptr(), address as *mut u8, TRAP.len());
+                    restored(address);
+                }
+                protect(&pages(&sites[0]), READ_EXEC);
+            }
+        }
+        self.used.store(0, Ordering::Release);
+    }
+
     /// The table that answers `cpuid` and `xgetbv`; empty until it is set.
     pub fn leaves(&self) -> &[Leaf] {
         let count = self.leaf_count.load(Ordering::Acquire) as usize;

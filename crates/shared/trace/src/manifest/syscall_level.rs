@@ -12,8 +12,10 @@ pub enum SyscallLevel {
     Never,
     /// Those that the preloaded library cannot record.
     IfNeeded,
-    /// All.
+    /// All, and each is translated from its first instruction.
     Always,
+    /// All, and each runs untranslated until it needs the scheduler.
+    UntranslatedFirst,
 }
 
 impl SyscallLevel {
@@ -23,6 +25,7 @@ impl SyscallLevel {
             Self::Never => 0,
             Self::IfNeeded => flag::SYSCALL_IF_NEEDED,
             Self::Always => flag::SYSCALL | flag::SYSCALL_IF_NEEDED,
+            Self::UntranslatedFirst => flag::SYSCALL | flag::SYSCALL_IF_NEEDED | flag::AUTO,
         }
     }
 }

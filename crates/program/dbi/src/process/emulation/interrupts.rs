@@ -2,7 +2,7 @@
 //!
 //! A fault takes the thread to the dispatcher. Any other signal is stored, and makes the thread stop at its next tick.
 
-use super::ThreadBlock;
+use super::{ThreadBlock, untranslated};
 use crate::context_switch;
 use crate::engine::Engine;
 use crate::host::Host;
@@ -112,13 +112,21 @@ impl<H: Host, T: Tool> Engine<H, T> {
             let (mut info, context, area) = (*info, &mut *context, context_switch::area());
             let block = &*(*area).block;
             if info.code <= 0 || !is_fault(number) {
-                return store_signal(&*area, block, &info, context);
+                store_signal(&*area, block, &info, context);
+                return untranslated::interrupt(area, context);
+            }
+            let engine = &*(*area).engine.cast::<Self>();
+            if engine.repeats_write(&info, context, area) {
+                return;
             }
             if is_own_code(context.pc()) {
                 return signal::restore_default_action(number as u32);
             }
+            if (*area).is_untranslated.swap(false, Ordering::Relaxed) {
+                untranslated::take_trap_flag(&mut *area, context);
+            }
             let mut program = read_ucontext(context);
-            (*(*area).engine.cast::<Self>()).recover(&mut program);
+            engine.recover(&mut program);
             if info.address() == context.pc() {
                 info.set_address(program.ip as usize);
             }

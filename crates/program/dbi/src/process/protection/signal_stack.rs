@@ -52,7 +52,10 @@ impl<H: Host, T: Tool> Engine<H, T> {
         if is_wanted == area.has_signal_stack {
             return;
         }
-        if set_stack(if is_wanted { stack_of(area) } else { NO_STACK }) {
+        if self.host.kernel().is_some() {
+            area.has_signal_stack = is_wanted;
+            self.host.protector().inspect(|protector| protector.unblock_faults());
+        } else if set_stack(if is_wanted { stack_of(area) } else { NO_STACK }) {
             area.has_signal_stack = is_wanted;
         } else {
             self.end_protection();

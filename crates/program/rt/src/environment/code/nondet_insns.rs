@@ -16,6 +16,7 @@ use crate::scheduler::inputs;
 use crate::state::control::{self, Mode};
 use crate::state::log;
 use crate::stream::writer;
+use crate::upcalls;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, AtomicPtr, Ordering};
 use relive_patch::analysis::functions::{CodeAnalysis, File};
@@ -39,7 +40,7 @@ use relive_trace::script::source;
 static PLACES: AtomicPtr<PatchedSites> = AtomicPtr::new(core::ptr::null_mut());
 
 /// The session's scan cache for these instructions.
-const SCAN_CACHE: ScanCache<'static> = ScanCache {
+pub(crate) const SCAN_CACHE: ScanCache<'static> = ScanCache {
     recall: &|key| control::control_block().nondet_scans.get(key),
     remember: &|key, words| control::control_block().nondet_scans.insert(key, words.iter().copied()),
 };
@@ -148,7 +149,8 @@ unsafe fn make_jumps(places: &PatchedSites, range: &Range<usize>, file: &File, o
 /// # Safety
 /// No thread may be running the code yet, and calls of this function must not overlap.
 pub(crate) unsafe fn mapped(range: &Range<usize>, fd: u32, offset: usize) {
-    let Some(places) = places() else { return };
+    // SAFETY: guaranteed by the caller.
+    let Some(places) = places() else { return unsafe { upcalls::untranslated::traps::mapped(range, fd, offset) } };
     unmapped(range);
     scheduler::note_code(range, syscall::path_of(fd, &mut [0; PATH_MAX]).unwrap_or_default());
     let file = File::open(fd);

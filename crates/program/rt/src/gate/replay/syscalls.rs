@@ -74,9 +74,17 @@ pub fn take_next(number: usize) -> RecordedSyscall {
 
 /// Whether the calling thread's next recorded system call is `number`.
 pub fn is_next(number: usize) -> bool {
+    result_if_next(number).is_some()
+}
+
+/// The result of that call, if it is `number`.
+pub(crate) fn result_if_next(number: usize) -> Option<i64> {
     let r = &replaying_thread().replay;
     r.skip_hashes();
-    matches!(next(r), Some(Record::Call { number: recorded, .. }) if usize::from(recorded) == number)
+    match next(r)? {
+        Record::Call { number: recorded, result, .. } if usize::from(recorded) == number => Some(result),
+        _ => None,
+    }
 }
 
 /// Whether a `wanted` record follows the work that an operation does before it can be cancelled. That work may consist

@@ -46,6 +46,8 @@ use relive_trace::snapshot::{
 };
 pub(crate) use relocated::{copy_of, original};
 use rep_string::RepString;
+pub(crate) use liveness_query::ask_what_is_live;
+pub(crate) use snapshot::record_snapshot_as;
 pub(super) use snapshot::{is_unreachable, record_snapshot};
 pub(crate) use trap::on_trap;
 

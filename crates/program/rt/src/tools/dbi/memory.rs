@@ -2,6 +2,7 @@
 
 use crate::state::allocator;
 use core::ptr::NonNull;
+use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use relive_dbi::{Memory, data_bytes};
 use relive_sys::image::address_map::OWN;
 use relive_sys::linux::constants::{HUGE_PAGE, MADV_HUGEPAGE, MAP_FIXED_NOREPLACE, READ_WRITE};
@@ -15,6 +16,9 @@ const SMALL_PAGES_BYTES: usize = 1 << 20;
 /// Room for the tables that the decoder allocates.
 const DECODER_BYTES: usize = 1 << 20;
 const READ_WRITE_EXECUTE: usize = 7;
+
+/// The address of the room for the decoder's tables, until they are allocated.
+static DECODER: AtomicUsize = AtomicUsize::new(0);
 
 /// Maps zeroed private memory.
 pub fn map(bytes: usize) -> Option<NonNull<u8>> {
@@ -59,10 +63,16 @@ pub(super) fn for_engine() -> Option<Memory> {
     let decoder = map_aligned(DECODER_BYTES + data_bytes)?;
     // The data begins with the lookup tables. These and the decoder's fill one huge page, whatever the program is.
     use_huge_pages(decoder.addr().get(), HUGE_PAGE);
-    // SAFETY: the mapping is new, and the allocator and the engine get separate parts of it.
-    let data = unsafe {
-        allocator::continue_in(decoder.addr().get(), DECODER_BYTES);
-        decoder.add(DECODER_BYTES)
-    };
+    DECODER.store(decoder.addr().get(), Relaxed);
+    // SAFETY: the mapping has room for both parts.
+    let data = unsafe { decoder.add(DECODER_BYTES) };
     Some(Memory { code, code_bytes: CODE_BYTES, data, data_bytes })
+}
+
+/// Makes the decoder's tables go to the memory that [`for_engine`] has mapped for them. Until then it is not touched.
+pub(super) fn place_decoder() {
+    if let start @ 1.. = DECODER.swap(0, Relaxed) {
+        // SAFETY: the engine gets only the rest of that mapping.
+        unsafe { allocator::continue_in(start, DECODER_BYTES) };
+    }
 }

@@ -1,6 +1,7 @@
 //! What the translator must know to write-protect generated code: above all, where a system call may write.
 
 use crate::state::checked_memory;
+use crate::state::level::is_syscall_level;
 use crate::state::program_memory::Program;
 use core::ops::Range;
 use relive_dbi::Protector;
@@ -16,13 +17,17 @@ const OUTPUT_BYTES_MAX: usize = 64 << 10;
 const IOV_MAX: usize = 1024;
 const MMSGHDR_BYTES: usize = 64;
 
-/// The protector of a process at the serial level.
+/// The protector of a process under the scheduler.
 pub(super) struct Serial;
 
 impl Protector for Serial {
     fn keeps_faults_unblocked(&self) -> bool {
         // The trap makes `SIGSEGV` a reserved signal. It is on in every process that has writable code.
-        tsc_trap::is_on()
+        tsc_trap::is_on() || is_syscall_level()
+    }
+
+    fn unblock_faults(&self) {
+        crate::upcalls::apply_signal_mask();
     }
 
     fn main_stack(&self) -> u64 {

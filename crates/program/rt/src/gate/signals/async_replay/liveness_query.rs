@@ -74,6 +74,20 @@ impl Table {
     }
 }
 
+/// Asks the launcher which parts of `snapshot` are live, in a process that has one thread and no breakpoints.
+pub(crate) fn ask_what_is_live(snapshot: &[u64], take_answer: impl FnOnce(&LivenessQuery)) -> Option<()> {
+    let query = &control::control_block().liveness;
+    acquire_slot(query)?;
+    query.patches.iter().flatten().chain(&query.stub_addresses).for_each(|word| word.store(0, Ordering::Relaxed));
+    query.pid.store(control::pid(), Ordering::Relaxed);
+    query.snapshot[0].store(snapshot.as_ptr().addr() as u64, Ordering::Relaxed);
+    query.snapshot[1].store(snapshot.len() as u64, Ordering::Relaxed);
+    query.query_kind.store(query_kind::SINGLE_THREADED, Ordering::Relaxed);
+    let answered = await_answer(query).then(|| take_answer(query));
+    query.state.store(state::FREE, Ordering::Release);
+    answered
+}
+
 /// Relocated instructions and their lengths.
 #[derive(Debug)]
 pub(super) struct Copies {

@@ -64,8 +64,13 @@ pub(crate) fn is_unreachable(context: &Context) -> bool {
 }
 
 /// Records a snapshot of the registers in `context` and of the memory reachable from them.
-#[inline(never)]
 pub(crate) fn record_snapshot(thread: &Thread, context: &Context) {
+    record_snapshot_as(thread, context, RT_SIGRETURN, 1 + thread.calls_so_far() as isize);
+}
+
+/// Records such a snapshot as the data of the call `number` with this `result`.
+#[inline(never)]
+pub(crate) fn record_snapshot_as(thread: &Thread, context: &Context, number: usize, result: isize) {
     let mapped = syscall::mmap(BUFFER_BYTES, syscall::MAP_PRIVATE_ANONYMOUS, -1, 0);
     if mapped <= 0 {
         return;
@@ -83,11 +88,10 @@ pub(crate) fn record_snapshot(thread: &Thread, context: &Context) {
     let vectors = unsafe { context.vectors() };
     buffer.words[VECTORS_AT..VECTORS_AT + VECTORS].copy_from_slice(&vectors);
     buffer.save_memory();
-    let calls = thread.calls_so_far() as isize;
     let bytes = buffer.used * size_of::<u64>();
     // SAFETY: the record covers the filled part of the buffer, which is not used afterwards.
     unsafe {
-        writer::append_syscall(thread, RT_SIGRETURN, 1 + calls, &|visit| visit(mapped as usize, bytes));
+        writer::append_syscall(thread, number, result, &|visit| visit(mapped as usize, bytes));
         syscall::munmap(mapped as usize, BUFFER_BYTES);
     }
 }
