@@ -45,8 +45,6 @@ pub(crate) struct Settings<'a> {
     pub(crate) learnt: Option<&'a Path>,
     /// The time after which the analysis reports what it has.
     pub(crate) time: Option<Duration>,
-    /// The caller records again if the replay diverges, so a report of that replay need not identify any access.
-    pub(crate) needs_whole_run: bool,
     pub(crate) quiet: bool,
     pub(crate) verbose: bool,
     pub(crate) for_hunt: Option<ForHunt>,
@@ -165,11 +163,7 @@ pub(crate) fn analyse_until_stopped(
     let after_end = after_early_end(replayer.recording());
     let (level, program) = (manifest.level, manifest.program.path.as_path().to_owned());
     let ordered = (level == Level::Atomics).then(|| OrderedAccesses::from_manifest(&manifest.accesses));
-    let extras = AnalysisExtras {
-        accesses: ordered.is_some(),
-        ordering_first: false,
-        needs_whole_run: settings.needs_whole_run,
-    };
+    let extras = AnalysisExtras { accesses: ordered.is_some(), ordering_first: false };
     let options = with_sources(options, &replayer);
     let mut analysis = run_detector(replayer, &options, settings, extras)?;
     analysis.found.unobserved.extend(after_end);

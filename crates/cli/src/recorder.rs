@@ -12,8 +12,7 @@ use crate::{embedded, message, missing, mpi, output};
 use anyhow::{Context, Result, anyhow, bail};
 use args::RecordArgs;
 use relive_binaries::ordered_accesses::declared::Incomplete;
-use relive_binaries::ordered_accesses::{AccessLists, Declared, OrderedAccesses};
-use relive_control_block::level::Choice;
+use relive_binaries::ordered_accesses::{AccessLists, OrderedAccesses};
 use relive_control_block::limits::{Limit, Limits};
 use relive_mpi::Member;
 use relive_processes::private_folder;
@@ -57,11 +56,6 @@ fn record_and_report(
     let program = find(&options.program).map_err(with_exit_code)?;
     let member = if options.level == args::Level::Syscall { None } else { mpi::singleton(&program) };
     let (folder, recorded) = record_into(options, &program, member.as_ref(), memory, create)?;
-    if recorded.syscall_level_images > 0 && options.level != args::Level::Syscall && !options.quiet {
-        message::say(
-            "level syscall for what is static, musl or Go, or goes below pthreads; `relive ps` lists the processes",
-        );
-    }
     if !options.order_only && !options.quiet {
         stackless::report(&recorded, &folder);
     }
@@ -84,6 +78,8 @@ pub(crate) fn record_into(
     let level = level_of(options, member.is_some())?;
     let chaos = options.chaos.parameters();
     let environment = records_environment(options, program, level)?;
+    // Without the inputs only the order of synchronisation can be recorded.
+    let level = if environment { level } else { Level::Sync };
     let runtime = embedded::runtime()?;
     let lists = AccessLists::of(&runtime, options.learnt.as_deref());
     let mut ordered_accesses = match level {
@@ -102,7 +98,10 @@ pub(crate) fn record_into(
             environment,
             is_order_only: options.order_only && !options.leaves_out_inputs,
             level,
-            chooses_level: options.level == args::Level::Auto && level == Level::Sync && environment,
+            stops_at_job: options.level == args::Level::Serial
+                && environment
+                && !options.keep_failed
+                && chaos.is_none(),
             syscall_level: if environment && member.is_none() {
                 syscall_level_of(options)
             } else {
@@ -114,7 +113,7 @@ pub(crate) fn record_into(
             quiet: options.quiet,
             redacted: &options.redact_env,
             limits: limits_of(options),
-            flight: flight::options(options),
+            flight: flight::options(options, member),
             wait: options.wait,
             memory: memory.unwrap_or(&empty),
             is_for_hunt: options.chaos.is_for_hunt,
@@ -150,18 +149,15 @@ fn limits_of(options: &RecordArgs) -> Limits {
     Limits { duration: options.duration, bytes: options.max_size, spares_disk }
 }
 
-/// The level that the options ask for. `--level auto` starts from the sync level. `--chaos` schedules the threads of a
-/// program, and the messages of a rank.
+/// The level that the options ask for. `--chaos` schedules the threads of a program, and the messages of a rank.
 fn level_of(options: &RecordArgs, is_rank: bool) -> Result<Level> {
-    let schedules = options.chaos.is_on && !is_rank;
     let learns = options.learn || options.learnt.is_some();
     Ok(match options.level {
-        args::Level::Serial | args::Level::Syscall if learns => {
-            bail!("record: --learn and --learnt are for --level atomics; leave them out")
+        args::Level::Serial | args::Level::Syscall | args::Level::Preloaded if learns => {
+            bail!("record: --learn and --learnt are for --parallel; leave them out")
         }
-        args::Level::Auto | args::Level::Serial | args::Level::Syscall if schedules => Level::Serial,
-        _ if schedules => bail!("record: --chaos needs the serial level; leave out --level"),
-        args::Level::Serial | args::Level::Syscall => Level::Serial,
+        args::Level::Serial | args::Level::Syscall | args::Level::Preloaded => Level::Serial,
+        _ if options.chaos.is_on && !is_rank => bail!("record: --chaos needs the serial level; leave out --level"),
         args::Level::Atomics => Level::Atomics,
         _ if learns => Level::Atomics,
         _ => Level::Sync,
@@ -170,9 +166,9 @@ fn level_of(options: &RecordArgs, is_rank: bool) -> Result<Level> {
 
 fn syscall_level_of(options: &RecordArgs) -> SyscallLevel {
     match options.level {
-        _ if options.order_only || options.learn || options.learnt.is_some() => SyscallLevel::Never,
-        args::Level::Auto | args::Level::Serial => SyscallLevel::IfNeeded,
-        args::Level::Syscall if std::env::var_os("RELIVE_LAZY").is_some() && options.keep_last.is_none() => SyscallLevel::UntranslatedFirst,
+        _ if options.order_only => SyscallLevel::Never,
+        args::Level::Preloaded => SyscallLevel::IfNeeded,
+        args::Level::Serial => SyscallLevel::UntranslatedFirst,
         args::Level::Syscall => SyscallLevel::Always,
         _ => SyscallLevel::Never,
     }
@@ -188,7 +184,8 @@ fn records_environment(options: &RecordArgs, program: &Program, level: Level) ->
         return Ok(true);
     };
     let path = program.path.display();
-    let is_implied = options.messages || options.then.is_some() || options.cpu.is_some() || level != Level::Sync;
+    let needs_inputs = level == Level::Atomics || options.level == args::Level::Syscall || options.chaos.is_on;
+    let is_implied = options.messages || options.then.is_some() || options.cpu.is_some() || needs_inputs;
     if options.require_inputs || is_implied || program.lacks_glibc().is_some() {
         bail!("record {path}: {}", final_obstacle(&program.executable).unwrap_or(why));
     }
@@ -267,7 +264,6 @@ fn report(recorded: &Recorded, folder: &Path, options: &RecordArgs) {
         Some(Hang::Timeout) => message::say("the program reached the timeout, and was killed"),
         None => {}
     }
-    recorded.choice.iter().for_each(report_choice);
     recorded.partly_known.as_deref().inspect(|files| report_atomics(files));
     let seed = recorded.seed.map_or(String::new(), |seed| format!(", seed {seed}"));
     message::say(format_args!("recorded to {} ({processes}{size}{seed}{rest})", folder.display()));
@@ -293,28 +289,6 @@ fn report_atomics(partly_known: &[Incomplete]) {
     };
     let line = format!("some atomic accesses may be unknown: {first}{others}");
     message::say(line.replace(char::is_control, " "));
-}
-
-/// Says which level `--level auto` has chosen and why. It recommends another only on evidence.
-pub(crate) fn report_choice(choice: &Choice) {
-    let name = choice.program.file_name().unwrap_or_default().to_string_lossy().replace(char::is_control, " ");
-    message::say(match &choice.serial {
-        Some(reason) => format!("level serial, because {name} {reason}{}", parallel_advice(choice).unwrap_or_default()),
-        None => {
-            format!("level sync, because {name} synchronises through pthread calls; data races need --level serial")
-        }
-    });
-}
-
-/// How a program that gets the serial level could be recorded in parallel, or what that lacks.
-fn parallel_advice(choice: &Choice) -> Option<String> {
-    if choice.for_atomics.is_empty() {
-        return None;
-    }
-    Some(match Declared::of(&embedded::runtime().ok()?).first_incomplete(&choice.for_atomics) {
-        None => "; if it has no data races, --level atomics records it in parallel".to_owned(),
-        Some(file) => format!("; a parallel recording may not replay, because {file}").replace(char::is_control, " "),
-    })
 }
 
 /// Creates the trace folder that the user named, or accepts an existing empty one, and locks it until relive exits.

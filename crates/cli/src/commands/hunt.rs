@@ -101,7 +101,7 @@ pub(crate) struct HuntArgs {
     /// End some waits on condition variables and futexes without a wake-up, as POSIX allows
     #[arg(long)]
     spurious_wakeups: bool,
-    /// Record at this level; serial chooses syscall for the programs that need it
+    /// Record at this level; syscall translates each process from its first instruction
     #[arg(long, value_name = "LEVEL", value_parser = ["serial", "syscall"])]
     level: Option<String>,
     /// Hide the processor's features beyond this level, as in `relive record`

@@ -11,9 +11,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use relive_hunt::Findings;
 use relive_race_reports::{Report, Verdict};
-use relive_session::replay::divergence::has_parallel_threads;
 use relive_trace::job::is_job;
-use relive_trace::recording::Recording;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
@@ -66,7 +64,7 @@ pub(crate) struct RacesArgs {
     /// Record a program or an MPI job first, then look for races in that recording
     #[arg(long, requires = "program", conflicts_with = "trace")]
     live: bool,
-    /// With --live: the level at which to record, as for `relive record` (default: auto)
+    /// With --live: the level at which to record, as for `relive record` (default: serial)
     #[arg(long, value_name = "LEVEL", requires = "live", hide_possible_values = true)]
     level: Option<Level>,
     /// With --live: the program and its arguments
@@ -82,7 +80,6 @@ impl RacesArgs {
             annotations: &self.annotations,
             learnt: self.learnt.as_deref(),
             time: self.time,
-            needs_whole_run: false,
             for_hunt: self.for_hunt,
             quiet: self.quiet,
             verbose: self.verbose,
@@ -156,9 +153,8 @@ fn analyse_ranks(job: &JobReplay, settings: Settings<'_>) -> Result<Analysed> {
     Ok(analysed)
 }
 
-/// Unless the user has chosen the level, a parallel recording that diverges is replaced by a serial one.
 fn record_and_analyse(options: &RacesArgs) -> Result<Analysed> {
-    let level = options.level.unwrap_or(Level::Auto);
+    let level = options.level.unwrap_or(Level::Serial);
     if level == Level::Library {
         bail!("look for races: --level library records too little for that; use another level");
     }
@@ -169,12 +165,5 @@ fn record_and_analyse(options: &RacesArgs) -> Result<Analysed> {
     if options.rank.is_some() {
         bail!("look for races: the program is no MPI launcher; leave out --rank");
     }
-    let folder = record_to_folder(&recording)?.0;
-    let needs_whole_run = level == Level::Auto && has_parallel_threads(&Recording::open(&folder)?);
-    let (report, interrupted) = analyse(&folder, &Settings { needs_whole_run, ..options.settings() })?;
-    if !needs_whole_run || report.diverged.is_none() || interrupted.is_some() {
-        return Ok((report, interrupted));
-    }
-    message::say("the replay of this parallel recording has diverged, so the program runs again at the serial level");
-    analyse(&record_to_folder(&RecordArgs { level: Level::Serial, ..recording })?.0, &options.settings())
+    analyse(&record_to_folder(&recording)?.0, &options.settings())
 }

@@ -21,7 +21,7 @@ pub(super) fn run(options: &RecordArgs) -> Result<u8> {
     }
     match (options.keep_last, options.level) {
         (None, _) | (_, Level::Syscall) => {}
-        (Some(_), Level::Auto) => return run(&RecordArgs { level: Level::Syscall, ..options.clone() }),
+        (Some(_), Level::Serial) => return run(&RecordArgs { level: Level::Syscall, ..options.clone() }),
         (Some(_), _) => bail!("record: --keep-last needs the syscall level; leave out --level"),
     }
     if options.chaos.is_for_hunt {

@@ -3,7 +3,7 @@
 use super::chaos::ChaosArgs;
 use crate::flags::{positive_time, size};
 use clap::Args;
-use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
+use clap::builder::{ArgPredicate, OsStringValueParser, PossibleValuesParser, TypedValueParser};
 use relive_processes::cpu_features::CpuLevel;
 use relive_processes::redact::Pattern;
 use relive_session::record::RankTrace;
@@ -54,27 +54,30 @@ pub(crate) struct RecordArgs {
     /// The job's name; the relive process that starts the MPI launcher passes it to the ranks
     #[arg(long, hide = true)]
     pub(crate) job: Option<String>,
-    /// Which operations to order between threads: auto, library, sync, atomics, serial or syscall
+    /// Let the threads of a process run in parallel; short for --level atomics
     ///
-    /// auto: serial for each process that has threads and is known to synchronise in other ways than through pthread
-    /// calls (Rust, OpenMP, Python, Java, Node.js, atomic instructions, futures, direct futex calls), that has writable
-    /// shared memory, or whose last recording diverged; sync for the others.
+    /// By default they take turns, and any program replays. In parallel a program replays if it has no data races. It
+    /// needs debug information, which shows its atomic variables.
+    #[arg(long, conflicts_with_all = ["level", "order_only", "chaos", "keep_last"])]
+    pub(crate) parallel: bool,
+    /// What to record of the threads: serial, syscall, atomics, sync or library
+    ///
+    /// serial: one thread of a process runs at a time, and its system calls, signals and context switches are recorded.
+    /// A process is translated from its first thread on.
+    ///
+    /// syscall: as serial, but translated from the first instruction, so that `relive trim` works. Implies
+    /// --require-inputs.
+    ///
+    /// atomics: threads run in parallel, and the order of their synchronisation functions and atomic operations is
+    /// recorded. Implies --require-inputs.
+    ///
+    /// sync: as atomics, but without the atomic operations.
     ///
     /// library: only the operations that the program declares through relive-sync, relive.h or relive-rpc. A replay
     /// runs everything else for real.
-    ///
-    /// sync: calls of synchronisation functions, such as those of pthreads, and communication between threads through
-    /// the kernel.
-    ///
-    /// atomics: as sync, plus every atomic operation of the program and its libraries. Use it to record Rust, C, C++ or
-    /// OpenMP in parallel, if the program has debug information and no data races. Implies --require-inputs.
-    ///
-    /// serial: one thread runs at a time, and every context switch is recorded. Use it for programs with data
-    /// races, atomics or custom locks. Implies --require-inputs.
-    ///
-    /// syscall: as serial, but no function of libc is intercepted. auto and serial choose
-    /// it for static, musl and Go programs. Use it when another level refuses a program. Implies --require-inputs.
-    #[arg(long, value_name = "LEVEL", default_value = "auto", hide_possible_values = true)]
+    #[arg(long, value_name = "LEVEL", default_value = "serial", hide_possible_values = true, default_value_ifs = [
+        ("parallel", "true", "atomics"), ("learn", "true", "atomics"),
+    ], default_value_if("learnt", ArgPredicate::IsPresent, "atomics"))]
     pub(crate) level: Level,
     /// Hide the processor's features beyond this level, so that the trace replays on other processors; implies
     /// --require-inputs
@@ -174,7 +177,8 @@ impl RecordArgs {
             rank_trace: RankTrace::default(),
             leaves_out_inputs: false,
             job: None,
-            level: Level::Auto,
+            parallel: false,
+            level: Level::Serial,
             cpu: None,
             chaos: ChaosArgs::default(),
             part: None,
@@ -196,12 +200,14 @@ impl RecordArgs {
 /// The value of `--level`: which operations a recording orders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Level {
-    Auto,
     Library,
     Sync,
     Atomics,
     Serial,
     Syscall,
+    // The serial level through the preloaded library, as in an MPI rank. Tests use it without MPI.
+    #[value(hide = true)]
+    Preloaded,
 }
 
 /// The value of `--then`: the analysis to run after recording.

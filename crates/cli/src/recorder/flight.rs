@@ -3,16 +3,27 @@
 use super::args::RecordArgs;
 use crate::message;
 use relive_dump::describe;
+use relive_mpi::Member;
 use relive_session::record::flight::{FlightOptions, Incident, MARK_INTERVAL, Notice};
 use relive_trace::control::flight::Obstacle;
 
-pub(super) fn options(options: &RecordArgs) -> FlightOptions {
-    FlightOptions { mark_interval: options.mark_every.unwrap_or(MARK_INTERVAL), keep_last: options.keep_last, report }
+pub(super) fn options(options: &RecordArgs, member: Option<&Member>) -> FlightOptions {
+    FlightOptions {
+        mark_interval: options.mark_every.unwrap_or(MARK_INTERVAL),
+        keep_last: options.keep_last,
+        // A job needs the line once, and `--keep-last` has no parallel way.
+        reports_turns: !options.quiet && options.keep_last.is_none() && member.is_none_or(|it| it.rank == 0),
+        report,
+    }
 }
 
-/// These messages come even with `--quiet`, because each is about a failure.
+/// The messages about a failure come even with `--quiet`.
 fn report(notice: &Notice) {
     message::say(match notice {
+        Notice::TakesTurns(cores) => format!(
+            "threads that could keep {cores} cores busy take turns on one, and so take up to {cores} times as long; \
+             --parallel lets them run at once, and replays them if they have no data races"
+        ),
         Notice::Saved(incident, Ok((folder, None))) => {
             format!("{}; saved to {}, and the recording goes on", what(*incident), folder.display())
         }

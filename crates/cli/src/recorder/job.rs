@@ -1,16 +1,15 @@
 //! Records an MPI job through its launcher, or one of its ranks.
 
 use super::args::{Level, RecordArgs};
-use super::{create_named, record_into, report_choice};
+use super::{create_named, record_into};
 use crate::exit::{OWN_FAILURE, with_exit_code};
 use crate::mpi::{fresh_name, own_command, reported_once};
 use crate::{message, output};
 use anyhow::{Context, Result, anyhow, bail};
-use relive_control_block::level::may_have_openmp_teams;
 use relive_dump::describe;
 use relive_mpi::{JobError, JobTrace, Launcher, Linked, Member, Output, create_rank_folder, find_program, linked};
 use relive_processes::program::{Program, checks_leaks};
-use relive_processes::{binary_id, restrictions};
+use relive_processes::restrictions;
 use relive_session::record::Chaos;
 use relive_store::Store;
 use relive_store::removal::TraceFolder;
@@ -66,10 +65,8 @@ pub(crate) fn record_for_races(options: &RecordArgs) -> Result<Option<PathBuf>> 
     let Some(launcher) = Launcher::of(&Program::find_any(&options.program).map_err(with_exit_code)?)? else {
         return Ok(None);
     };
-    // A race that changes a message would make the replay of a parallel recording diverge.
-    let level = if options.level == Level::Auto { Level::Serial } else { options.level };
     let folder = Store::from_environment()?.create(launcher.program())?;
-    let options = RecordArgs { level, require_inputs: false, ..options.clone() };
+    let options = RecordArgs { require_inputs: false, ..options.clone() };
     let status = record_with_launcher(launcher, &options, |_| Ok(TraceFolder::created(folder.clone())))?;
     if !job::is_job(&folder) {
         bail!("look for races: the MPI launcher has ended with status {status} before any rank was recorded");
@@ -84,7 +81,7 @@ fn check(options: &RecordArgs) -> Result<()> {
             "--learn",
             "record with --learnt FILE, run `relive races --rank N --learnt FILE`, and record again",
         ),
-        (options.chaos.is_on && asks_for_inputs(options), "--chaos with --messages or --level", "leave those out"),
+        (options.chaos.is_on && asks_for_inputs(options), "--chaos with --messages", "leave that out"),
         (options.then.is_some(), "--then", "run `relive races --rank N` afterwards"),
         (options.duration.is_some(), "--duration", "its ranks would stop at inconsistent points"),
         (options.max_size.is_some(), "--max-size", "its ranks would stop at inconsistent points"),
@@ -97,11 +94,7 @@ fn check(options: &RecordArgs) -> Result<()> {
 
 /// Whether the options need a self-contained trace. The default trace is one too, but gives way to an order trace.
 pub(crate) fn asks_for_inputs(options: &RecordArgs) -> bool {
-    options.messages
-        || options.require_inputs
-        || matches!(options.level, Level::Atomics | Level::Serial)
-        || options.learnt.is_some()
-        || options.cpu.is_some()
+    options.messages || options.require_inputs || options.learnt.is_some() || options.cpu.is_some()
 }
 
 /// How many bytes of large messages a rank stores. Tests lower that through the environment.
@@ -148,10 +141,6 @@ fn options_of_rank(options: &RecordArgs, program: &Program, member: &Member) -> 
         return Ok(RecordArgs { leaves_out_inputs: true, ..order_trace });
     }
     chosen.rank_trace.holds_order = true;
-    let libraries = || Vec::from_iter(binary_id::library_paths(&program.loader, &program.executable));
-    if options.level == Level::Auto && may_have_openmp_teams(&libraries()) {
-        chosen.level = Level::Atomics;
-    }
     Ok(chosen)
 }
 
@@ -186,9 +175,6 @@ fn rank(options: &RecordArgs, member: &Member) -> Result<u8> {
         message::say(format_args!("recording {} to {}", output::counted(member.size.into(), "rank"), job.display()));
     }
     let recorded = record_into(&of_rank, &program, Some(member), None, || Ok(TraceFolder::created(folder)))?.1;
-    if member.rank == 0 && !options.quiet {
-        recorded.choice.iter().for_each(report_choice);
-    }
     recorded.incomplete.iter().for_each(message::say);
     Ok(recorded.outcome.exit_status())
 }
@@ -220,7 +206,6 @@ fn rank_command(options: &RecordArgs, folder: &Path, chaos: Option<&Chaos>) -> R
         (options.messages || options.require_inputs, "--messages"),
         (options.order_only, "--order-only"),
         (options.level == Level::Atomics, "--level=atomics"),
-        (options.level == Level::Serial, "--level=serial"),
         (options.level == Level::Sync, "--level=sync"),
         (options.quiet, "--quiet"),
         (options.keep_failed, "--spare-disk"),

@@ -22,8 +22,9 @@ fn check(added: &str, flags: &str) {
     };
     build("");
     fs::write(sandbox.path("input"), "first\nsecond\n").unwrap();
-    let recordings = [("alone", "0"), ("threads", "3")]
-        .map(|(trace, threads)| (trace, sandbox.relive(["record", "-q", "-o", trace, "./program", threads])));
+    let recordings = [("alone", "0"), ("threads", "3")].map(|(trace, threads)| {
+        (trace, sandbox.relive(["record", "--level=sync", "-q", "-o", trace, "./program", threads]))
+    });
     fs::remove_file(sandbox.path("input")).unwrap();
     fs::remove_file(sandbox.path("log")).unwrap();
     build(added);
@@ -83,7 +84,7 @@ fn direct_write_as_in_rust() {
 fn another_change_is_a_divergence() {
     let sandbox = Sandbox::new();
     sandbox.build("program", "int main(void) { return 0; }");
-    sandbox.relive(["record", "-q", "./program"]);
+    sandbox.relive(["record", "--level=sync", "-q", "./program"]);
     sandbox.build("program", "#include <stdio.h>\nint main(void) { return !fopen(\"made\", \"w\"); }");
     let replayed = sandbox.relive(["replay", "--allow-rebuilt"]);
     assert_eq!(replayed.status, Some(125), "{}", replayed.stderr);

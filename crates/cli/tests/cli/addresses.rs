@@ -77,7 +77,7 @@ fn addresses_depend_on_nothing_but_the_program() {
 
 /// Runs the guest `starts` natively and then records it, each time in an empty directory, and compares the two. Returns
 /// the trace and the recorded run.
-fn start_everything(scratch: &Path) -> (PathBuf, Ended) {
+fn start_everything(scratch: &Path, level: &str) -> (PathBuf, Ended) {
     let (program, folder, trace) = (guest(scratch, "starts"), scratch.join("folder"), scratch.join("trace"));
     let command = [text(&program), text(&folder)];
     let fresh = || {
@@ -87,7 +87,7 @@ fn start_everything(scratch: &Path) -> (PathBuf, Ended) {
     fresh();
     let plain = run(Command::new(command[0]).arg(command[1]), LIMIT);
     fresh();
-    let recorded = run(&mut record(&trace, &command), LIMIT);
+    let recorded = run(Command::new(RELIVE).args(["record", "--level", level, "-o"]).arg(&trace).args(command), LIMIT);
     assert_complete(&recorded);
     assert_eq!(recorded.text(), plain.text(), "{}", recorded.stderr);
     assert_eq!(recorded.code, plain.code, "{}", recorded.stderr);
@@ -98,7 +98,7 @@ fn start_everything(scratch: &Path) -> (PathBuf, Ended) {
 fn exec_succeeds_and_fails_as_in_a_native_run() {
     let scratch = tempfile::tempdir().expect("a folder");
     let unpersonal = guest(scratch.path(), "unpersonal");
-    let (trace, recorded) = start_everything(scratch.path());
+    let (trace, recorded) = start_everything(scratch.path(), "serial");
     for conditions in &START_CONDITIONS {
         let replayed = run(relive_in(conditions, &unpersonal).arg("replay").arg(&trace).current_dir("/"), LIMIT);
         assert_eq!(replayed.text(), recorded.text(), "{}\n{}", replayed.line, replayed.stderr);
@@ -300,7 +300,7 @@ fn gdb_sees_the_addresses_of_the_recording() {
 #[test(full)]
 fn gdb_runs_a_program_that_starts_other_programs() {
     let scratch = tempfile::tempdir().expect("a folder");
-    let (trace, recorded) = start_everything(scratch.path());
+    let (trace, recorded) = start_everything(scratch.path(), "sync");
     let ended = debugged(&trace, &["break all_fail", "run", "backtrace 1", "delete", "continue"]);
     let said = ended.text();
     assert!(said.contains("Breakpoint 1, all_fail ("), "{said}\n{}", ended.stderr);

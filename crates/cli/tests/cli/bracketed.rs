@@ -12,7 +12,7 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const REPLAYS: usize = 5;
 const RECORDINGS_MAX: usize = 50;
 
-const DEFAULT: &[&str] = &[];
+const SYNC: &[&str] = &["--level=sync"];
 const ORDER_ONLY: &[&str] = &["--order-only"];
 const ATOMICS: &[&str] = &["--level", "atomics"];
 
@@ -70,7 +70,7 @@ fn check_replays(sandbox: &Sandbox, options: &[&str], arguments: &[&str]) {
 }
 
 fn check_sync_level(sandbox: &Sandbox, arguments: &[&str]) {
-    check_replays(sandbox, DEFAULT, arguments);
+    check_replays(sandbox, SYNC, arguments);
     check_replays(sandbox, ORDER_ONLY, arguments);
 }
 
@@ -85,7 +85,7 @@ fn a_hand_made_spin_lock_replays_and_guards_its_data() {
     let sandbox = sandbox_with("spin_lock");
     check_sync_level(&sandbox, &[]);
     check_replays(&sandbox, ATOMICS, &[]);
-    check_no_races(&sandbox, DEFAULT, &[]);
+    check_no_races(&sandbox, SYNC, &[]);
 }
 
 #[test(full)]
@@ -155,7 +155,7 @@ fn check_header(compilers: [&str; 2]) {
 #[test(full)]
 fn data_inside_brackets_does_not_race() {
     let sandbox = sandbox_with("races");
-    check_no_races(&sandbox, DEFAULT, &[]);
+    check_no_races(&sandbox, SYNC, &[]);
     check_no_races(&sandbox, ATOMICS, &[]);
 }
 
@@ -165,7 +165,7 @@ fn writes_without_the_right_bracket_race() {
     for (mistake, variable) in
         [("reader", "written_by_readers"), ("outside", "written_outside"), ("two_objects", "written_under_two_objects")]
     {
-        record(&sandbox, DEFAULT, &[mistake]);
+        record(&sandbox, SYNC, &[mistake]);
         let races = sandbox.relive(["races"]);
         assert_eq!(races.status, Some(66), "{races:?}");
         assert!(races.stdout.contains(variable) && !races.stdout.contains("guarded"), "{races:?}");
@@ -176,7 +176,7 @@ fn writes_without_the_right_bracket_race() {
 fn gdb_stops_in_a_replay_and_continues_to_the_recorded_output() {
     needs::GDB.require();
     let sandbox = sandbox_with("spin_lock");
-    let recorded = record(&sandbox, DEFAULT, &[]);
+    let recorded = record(&sandbox, SYNC, &[]);
     let commands = ["break unlock", "run", "next", "backtrace", "delete", "continue"];
     let options = commands.into_iter().flat_map(|command| ["--gdb-command", command]);
     let debugged = sandbox.relive(["replay", "--gdb", "--gdb-batch"].into_iter().chain(options));
@@ -191,7 +191,7 @@ fn another_interface_version_is_one_error() {
     compile(&sandbox, "gcc -DRELIVE_INTERFACE_VERSION=99", "spin_lock");
     let stderr = "relive: the program's relive library needs interface version 99, but this relive has version 1; use a \
                   relive and a library of the same release";
-    for options in [DEFAULT, ORDER_ONLY, ATOMICS] {
+    for options in [SYNC, ORDER_ONLY, ATOMICS] {
         let expected = Run { status: Some(125), stdout: String::new(), stderr: stderr.to_owned() };
         assert_eq!(try_record(&sandbox, options, &[]), expected, "{options:?}");
     }
@@ -200,7 +200,7 @@ fn another_interface_version_is_one_error() {
 
 #[test]
 fn entering_an_object_twice_is_one_error() {
-    let recorded = try_record(&sandbox_with("races"), DEFAULT, &["reenter"]);
+    let recorded = try_record(&sandbox_with("races"), SYNC, &["reenter"]);
     assert_eq!((recorded.status, recorded.stderr.lines().count()), (Some(125), 1), "{recorded:?}");
     assert!(recorded.stderr.ends_with("exit the object before entering it again"), "{recorded:?}");
 }

@@ -176,7 +176,7 @@ static void *work(void *unused) {
     pthread_setname_np(pthread_self(), "worker");
     void *memory = mmap(0, 4096, PROT_READ, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     Dl_info info;
-    return looks && (!found || !dladdr(found, &info) || strcmp(info.dli_sname, "printf")) ? unused : memory;
+    return looks && (!found || !dladdr(found, &info) || !strstr(info.dli_sname, "printf")) ? unused : memory;
 }
 int main(int count, char **arguments) {
     pthread_t thread;

@@ -63,7 +63,7 @@ impl Range {
         let script = format!(
             "cc -g -O1 -pthread -fno-stack-protector -DFOLDER='\"{folder}\"' -DVICTIM={victim} -DPORT={port} -o escape \
              $GUESTS/environment/escape.c && cc -o restricted $GUESTS/environment/restricted.c && \
-             {{ relive record -q --level serial -o trace ./escape; test $? = {ABORTED}; }} && \
+             {{ relive record -q --level preloaded -o trace ./escape; test $? = {ABORTED}; }} && \
              relive pack -q trace -o packed.relive && relive unpack packed.relive unpacked"
         );
         range.site.run(&script).expect_code(0);

@@ -71,9 +71,11 @@ fn the_log_does_not_change_a_replay() {
 #[test]
 fn the_log_names_the_level_and_the_order() {
     let sandbox = sandbox();
-    for (command, decision) in
-        [("record ./locks", "level sync for pid"), ("replay", "in relaxed order"), ("replay", "in the derived order")]
-    {
+    for (command, decision) in [
+        ("record --level sync ./locks", "level Sync"),
+        ("replay", "in relaxed order"),
+        ("replay", "in the derived order"),
+    ] {
         let log = take_log(&mut sandbox.shell(&format!("RELIVE_LOG=debug $RELIVE {command}")));
         assert!(log.contains(decision), "{log}");
     }

@@ -36,10 +36,10 @@ fn recorded(source: &str, recorder: &str) -> Sandbox {
     sandbox
 }
 
-const PARALLEL: &str = "$RELIVE record -q -o trace ./program";
+const PRELOADED: &str = "$RELIVE record -q --level preloaded -o trace ./program";
+const PARALLEL: &str = "$RELIVE record -q --level sync -o trace ./program";
 const HUNT: &str = "$RELIVE hunt --seed 1 -j2 -o trace ./program";
 const SERIAL: &str = "$RELIVE record -q --level serial -o trace ./program";
-const SYNC: &str = "$RELIVE record -q --level sync -o trace ./program";
 const SYSCALL: &str = "$RELIVE record -q --level syscall -o trace ./program";
 
 /// Shell words with which gdb runs `commands`, and prints a mark before each. `option` introduces a command.

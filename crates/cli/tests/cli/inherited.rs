@@ -19,7 +19,7 @@ fn signal_lines(output: &str) -> Vec<&str> {
 fn all_that_execve_keeps_may_differ_between_recording_and_replay() {
     let site = site();
     for seed in 1..=if relive_testing::long() { 200 } else { 12 } {
-        let level = ["auto", "sync", "serial", "syscall"][seed % 4];
+        let level = ["serial", "sync", "preloaded", "syscall"][seed % 4];
         let native = site.run(&format!("./inherits {seed} \"$PWD\"/inherits")).expect_code(0);
         let record = format!("./inherits {seed} relive record -q --level {level} -o \"$PWD\"/T \"$PWD\"/inherits");
         let recorded = site.run(&record).expect_code(0);
@@ -43,7 +43,8 @@ fn a_background_job_replays_a_foreground_one() {
 fn gdb_replays_with_the_recorded_signals() {
     needs::GDB.require();
     let site = site();
-    let recorded = site.run("env --ignore-signal=INT --block-signal=USR2 relive record -o T ./inherits child");
+    let recorded =
+        site.run("env --ignore-signal=INT --block-signal=USR2 relive record --level=sync -o T ./inherits child");
     for flags in ["", "--ptrace"] {
         let debugged = site.run(&format!("relive replay T --gdb {flags} -- -batch -ex run")).expect_code(0).text();
         assert!(debugged.contains(&recorded.text()) && debugged.contains("exited normally"), "{debugged}");
@@ -53,7 +54,7 @@ fn gdb_replays_with_the_recorded_signals() {
 #[test]
 fn an_older_trace_says_which_inherited_signal_may_matter() {
     let site = site();
-    site.run("env --default-signal relive record -q -o T ./inherits child").expect_code(0);
+    site.run("env --default-signal relive record --level=sync -q -o T ./inherits child").expect_code(0);
     let mut manifest = Manifest::read(&site.path("T")).unwrap();
     manifest.start.as_mut().unwrap().signals = None;
     manifest.write(&site.path("T")).unwrap();

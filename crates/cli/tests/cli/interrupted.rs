@@ -113,7 +113,7 @@ int main(void) {
 fn a_child_that_crashes_where_the_recorded_one_ended_is_a_divergence() {
     let sandbox = Sandbox::new();
     sandbox.build("child", &format!("#define CRASHES 0\n{CRASHES}"));
-    assert_eq!(sandbox.relive(["record", "-q", "./child"]).status, Some(0));
+    assert_eq!(sandbox.relive(["record", "--level=sync", "-q", "./child"]).status, Some(0));
     assert_eq!(sandbox.relive(["replay"]).status, Some(0));
     sandbox.build("child", &format!("#define CRASHES 1\n{CRASHES}"));
     let replayed = sandbox.relive(["replay", "--allow-rebuilt"]);

@@ -55,7 +55,7 @@ fn a_race_is_reported_even_if_replay_diverges_before_its_second_access() {
     // A replay diverges only if the worker reads the flag before it is set, which the scheduler decides. The race must
     // be reported either way.
     let has_diverged = |_: &u32| {
-        assert_eq!(sandbox.relive(["record", "-q", "./stop"]).status, Some(0));
+        assert_eq!(sandbox.relive(["record", "--level=sync", "-q", "./stop"]).status, Some(0));
         let analysis = sandbox.relive(["races"]);
         let between =
             ["work() stop.c:26 reads stop, main() stop.c:50", "main() stop.c:50 writes stop, work() stop.c:26"];
@@ -190,7 +190,7 @@ fn a_conservative_collector_replays_at_the_atomics_level() {
 
 #[test(full)]
 fn its_threads_replay_at_the_default_level() {
-    check_ruby("--level=auto", RUBY);
+    check_ruby("--level=serial", RUBY);
 }
 
 /// Follows the manual's advice for a runtime whose threads have many paths: `--learn` again while a replay diverges.

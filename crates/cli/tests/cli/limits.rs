@@ -242,7 +242,7 @@ fn an_unrecordable_syscall_ends_the_recording_and_its_replays() {
     for (how, said) in
         [("gate", "32-bit system call 20 (int 0x80)"), ("ioctl", "system call 16 (ioctl, request 0x40305828)")]
     {
-        let recorded = sandbox.relive(["record", "-q", "./refused", how]);
+        let recorded = sandbox.relive(["record", "--level=sync", "-q", "./refused", how]);
         assert_eq!((recorded.status, recorded.stdout.as_str()), (Some(3), "before\nbehind\n"));
         let expected = format!(
             "relive: recording stopped: {said} can't be recorded; the program goes on, the trace is valid up to here"

@@ -43,7 +43,7 @@ int main(int argc, char **argv) {
 fn dependency_record_counts(count: &str, way: &str) -> [usize; 3] {
     let sandbox = Sandbox::new();
     sandbox.build("program", ONE_AFTER_THE_OTHER);
-    assert_eq!(sandbox.relive(["record", "-q", "--", "./program", count, way]).status, Some(0));
+    assert_eq!(sandbox.relive(["record", "--level=sync", "-q", "--", "./program", count, way]).status, Some(0));
     let found = sandbox.relive(["races", "--verbose"]);
     assert!(found.status == Some(0) && !found.stderr.contains("again"), "{found:?}");
     let dump = sandbox.relive(["dump"]).stdout;

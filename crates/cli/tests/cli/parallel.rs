@@ -126,12 +126,9 @@ fn doctor_and_record_name_the_file_and_what_it_lacks() {
     assert_eq!(gaps_after(build), ["program debug-information"]);
     let recorded = succeeds(&sandbox, "$RELIVE record --level atomics sh -c ./program").stderr;
     assert!(recorded.contains("may be unknown: program has no debug information; build it with -g"), "{recorded}");
-    let chosen = succeeds(&sandbox, "$RELIVE record ./program").stderr;
-    assert!(chosen.contains("may not replay, because program has no debug information; build it with -g"), "{chosen}");
-    assert!(!chosen.contains("--level"), "{chosen}");
     assert_eq!(gaps_after(&format!("{build} -gdwarf-4")), ["program types"]);
     assert!(gaps_after(&format!("{build} -g")).is_empty());
-    assert!(succeeds(&sandbox, "$RELIVE record ./program").stderr.contains("--level atomics records it in parallel"));
+    assert!(succeeds(&sandbox, "$RELIVE record --parallel ./program").stderr.contains(COMPLETE));
     let separate = "objcopy --only-keep-debug program debug; strip program; objcopy --add-gnu-debuglink=debug program";
     assert!(gaps_after(separate).is_empty());
     assert_eq!(gaps_after("touch -d tomorrow readers.c"), ["program rebuild"]);
@@ -221,6 +218,6 @@ fn a_loop_that_counts_until_a_timer_is_recorded_serially() {
     let sandbox = Sandbox::new();
     let recorded =
         succeeds(&sandbox, "gcc -g -O2 $GUESTS/parallel/count_until_alarm.c; $RELIVE record -o trace ./a.out");
-    assert!(recorded.stderr.contains("level serial, because a.out has a timer"), "{}", recorded.stderr);
+    assert!(succeeds(&sandbox, "$RELIVE dump trace").stdout.contains("call name=translation"));
     assert_eq!(succeeds(&sandbox, "$RELIVE replay trace").stdout, recorded.stdout);
 }

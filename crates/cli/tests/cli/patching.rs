@@ -39,7 +39,7 @@ fn counts(run: &Run) -> &str {
 fn a_large_library_gets_jumps() {
     let sandbox = sandbox_with(1, 20 << 20, &[]);
     for scan in ["made", "cached"] {
-        let recorded = record_and_replay(&sandbox, "serial", &["./library.so"]);
+        let recorded = record_and_replay(&sandbox, "preloaded", &["./library.so"]);
         assert_eq!(counts(&recorded), "slow: 0 spins, 0 counters, 0 calls; exchanged: 1", "the scan is {scan}");
     }
 }
@@ -48,14 +48,14 @@ fn a_large_library_gets_jumps() {
 fn a_thread_that_polls_the_counter_soon_lets_another_run() {
     let sandbox = Sandbox::new();
     sandbox.build("loader", POLLING);
-    let reads: u64 = counts(&record_and_replay(&sandbox, "serial", &[])).parse().unwrap();
+    let reads: u64 = counts(&record_and_replay(&sandbox, "preloaded", &[])).parse().unwrap();
     // The longest slice has two million ticks, and would have as many reads if they did not shorten it.
     assert!((1..10_000).contains(&reads), "a wait takes {reads} reads");
 }
 
 #[test]
 fn thousands_of_instructions_get_jumps() {
-    let recorded = record_and_replay(&sandbox_with(2000, 0, &[]), "serial", &["./library.so"]);
+    let recorded = record_and_replay(&sandbox_with(2000, 0, &[]), "preloaded", &["./library.so"]);
     assert_eq!(counts(&recorded), "slow: 0 spins, 0 counters, 0 calls; exchanged: 1");
 }
 
@@ -68,7 +68,7 @@ fn a_library_with_many_segments_gets_jumps() {
     let sandbox = sandbox_with(1, 0, &flags);
     let headers = sandbox.shell("readelf --segments --wide library.so").stdout;
     assert!(headers.matches(" LOAD ").count() > SEGMENTS, "{headers}");
-    let recorded = record_and_replay(&sandbox, "serial", &["./library.so"]);
+    let recorded = record_and_replay(&sandbox, "preloaded", &["./library.so"]);
     assert_eq!(counts(&recorded), "slow: 0 spins, 0 counters, 0 calls; exchanged: 1");
 }
 

@@ -214,7 +214,7 @@ int main(void)
 fn leaving_a_barrier_follows_its_own_generation_and_no_later_arrival() {
     let sandbox = Sandbox::new();
     sandbox.build_with("rounds", BARRIER, &[&format!("-DROUNDS={ROUNDS}")]);
-    assert_eq!(sandbox.relive(["record", "-q", "-o", "trace", "./rounds"]).status, Some(0));
+    assert_eq!(sandbox.relive(["record", "--level=sync", "-q", "-o", "trace", "./rounds"]).status, Some(0));
     let dump = sandbox.relive(["dump", "trace"]).stdout;
     let times: Vec<Vec<u64>> = ["0.0", "0.1", "0.2"].iter().map(|thread| timestamps(&dump, thread)).collect();
     for round in 0..ROUNDS {
@@ -254,7 +254,7 @@ fn a_lock_records_its_dependency_on_another_thread() {
     let source = std::fs::read_to_string(format!("{folder}/whom.c")).unwrap();
     sandbox.build_with("whom", &source, &["-I", folder]);
     let dependency_gaps = |ahead: &str| {
-        assert_eq!(sandbox.relive(["record", "-q", "-o", "trace", "./whom", ahead]).status, Some(0));
+        assert_eq!(sandbox.relive(["record", "--level=sync", "-q", "-o", "trace", "./whom", ahead]).status, Some(0));
         let dump = sandbox.relive(["dump", "trace"]).stdout;
         std::fs::remove_dir_all(sandbox.path("trace")).unwrap();
         let of_first = dump.lines().filter_map(|line| line.strip_prefix("0 "));

@@ -181,8 +181,9 @@ fn stored_job_from_its_inputs(release: Release) {
     if !libraries.iter().all(|library| binary_id::is_same(library, library.path.as_path())) {
         skip("needs the builds of glibc and MPICH with which the job was recorded");
     }
+    // It was recorded with protection keys, which it does not use and some virtual machines lack.
     for part in ["", "--rank 0"] {
-        assert_eq!(site.run(&format!("relive replay {part} job")).expect_code(0).text(), recorded);
+        assert_eq!(site.run(&format!("relive replay --allow-processor {part} job")).expect_code(0).text(), recorded);
     }
 }
 

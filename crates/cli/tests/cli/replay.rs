@@ -120,8 +120,8 @@ fn a_process_ends_as_it_did() {
     139 relive: killed by SIGSEGV, as recorded
     134 relive: killed by SIGABRT, as recorded
     134 relive: killed by SIGABRT, as recorded
-    137 relive: killed by SIGKILL, as recorded
-    137 relive: killed by SIGKILL, as recorded
+    137 relive: the recording ends here: killed by SIGKILL
+    137 relive: the recording ends here: killed by SIGKILL
     5 
     5 
     6 
@@ -142,7 +142,7 @@ fn a_replay_stops_where_a_deadlocked_process_was_killed() {
     assert_eq!(sandbox.finish(child).status, Some(130));
     let replayed = sandbox.relive(["replay"]);
     assert_eq!((replayed.status, replayed.stdout.as_str()), (Some(130), "stuck\n"));
-    let expected = "relive: the recording ends here: killed by SIGINT\nrelive: Deadlock: ";
+    let expected = "relive: killed by SIGINT, as recorded\nrelive: Deadlock: ";
     assert!(replayed.stderr.starts_with(expected), "{}", replayed.stderr);
 }
 
@@ -243,7 +243,7 @@ fn gdb_stops_where_the_recording_of_a_killed_process_ends() {
     needs::GDB.require();
     let sandbox = Sandbox::new();
     sandbox.build("ends", ENDS);
-    let mut child = sandbox.start(["record", "-q", "./ends", "6"], Stdio::null());
+    let mut child = sandbox.start(["record", "--level=sync", "-q", "./ends", "6"], Stdio::null());
     let mut line = String::new();
     BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
     timed::signal("INT", child.id());

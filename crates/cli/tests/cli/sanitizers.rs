@@ -94,19 +94,50 @@ fn an_address_sanitizer_error_ends_the_program_as_it_does_natively() {
     }
 }
 
+/// A thread that still runs has the only pointer to a block, in a register or on its stack.
+const KEEPS: &str = "#include <pthread.h>
+#include <semaphore.h>
+#include <stdlib.h>
+static sem_t has_block;
+static void *keep(void *it) { volatile char *block = malloc(77); sem_post(&has_block); for (;;) block[0]++; return it; }
+__attribute__((noinline)) static void lose(void) { for (int i = 0; i < 9; i++) *(volatile char *)malloc(40) = 0; }
+int main(int count, char **words) {
+    pthread_t id;
+    sem_init(&has_block, 0, 0);
+    pthread_create(&id, 0, keep, words);
+    sem_wait(&has_block);
+    if (count > 1) lose();
+}";
+
+#[test(full)]
+fn by_default_the_leak_check_has_its_native_verdict_and_replays() {
+    needs::SANITIZERS.require();
+    let sandbox = Sandbox::new();
+    sandbox.build_with("p", KEEPS, &["-O2", "-fsanitize=address"]);
+    for flags in ["", "--chaos"] {
+        for (argument, status) in [("", 0), ("leaks", 1)] {
+            let recorded = sandbox.shell(&format!("\"$RELIVE\" record -q {flags} ./p {argument}"));
+            assert_eq!(recorded.status, Some(status), "{flags} {argument}: {}", recorded.stderr);
+            assert_eq!(recorded.stderr.contains("detected memory leaks"), status == 1, "{}", recorded.stderr);
+            assert!(!recorded.stderr.contains("77 byte"), "{}", recorded.stderr);
+            assert_eq!(sandbox.relive(["replay"]), recorded);
+        }
+    }
+}
+
 /// `LeakSanitizer` stops all threads with `ptrace`, from a process that shares their memory.
 #[test(full)]
-fn the_leak_check_runs_only_on_request_and_then_ends_the_recording() {
+fn in_parallel_the_leak_check_runs_only_on_request_and_then_ends_the_recording() {
     needs::SANITIZERS.require();
     let sandbox = Sandbox::new();
     sandbox.build_with("counts", COUNTS, &["-fsanitize=address"]);
     sandbox.build_with("leaks", &COUNTS.replace("free(room);", "room = 0;"), &["-fsanitize=address"]);
     for (program, status) in [("./counts", 0), ("./leaks", 1)] {
-        let by_default = sandbox.relive(["record", program]);
-        assert_eq!(by_default.stderr.matches("leak check is off").count(), 1, "{}", by_default.stderr);
+        let without = sandbox.relive(["record", "--level=sync", program]);
+        assert_eq!(without.stderr.matches("leak check is off").count(), 1, "{}", without.stderr);
         let replayed = sandbox.relive(["replay"]);
         assert_eq!((replayed.status, &*replayed.stdout), (Some(0), EXPECTED_OUTPUT), "{}", replayed.stderr);
-        let recorded = sandbox.shell(&format!("ASAN_OPTIONS=detect_leaks=1 \"$RELIVE\" record {program}"));
+        let recorded = sandbox.shell(&format!("ASAN_OPTIONS=detect_leaks=1 \"$RELIVE\" record --level sync {program}"));
         let replayed = sandbox.relive(["replay"]);
         let end = "relive: the recording ends here: the program did something that can't be recorded";
         assert_eq!((replayed.status, &*replayed.stderr), (Some(125), end));
@@ -120,7 +151,7 @@ fn the_leak_check_runs_only_on_request_and_then_ends_the_recording() {
 fn a_clone_may_stop_a_thread_that_is_in_the_translator() {
     let sandbox = Sandbox::new();
     sandbox.build_with("tracer", include_str!("../../../../guests/transparency/tracer.c"), &["-O0"]);
-    let recorded = sandbox.relive(["record", "--level", "serial", "./tracer"]);
+    let recorded = sandbox.relive(["record", "--level", "preloaded", "./tracer"]);
     assert_eq!((recorded.status, recorded.stdout.trim_end()), (Some(0), "done"), "{}", recorded.stderr);
 }
 

@@ -43,7 +43,7 @@ fn transparent(site: &Site, options: &str, command: &str, status: i32) {
 #[test]
 fn each_action_and_each_way_to_inherit_a_filter_works_at_each_level() {
     let site = site_with(&["cases"]);
-    for level in ["auto", "sync", "atomics", "serial", "syscall"] {
+    for level in ["serial", "sync", "atomics", "preloaded", "syscall"] {
         transparent(&site, &format!("--level {level}"), "./cases", 0);
     }
 }
@@ -56,7 +56,7 @@ fn they_work_in_a_static_program() {
 #[test]
 fn a_replay_dies_where_a_filter_has_killed_the_first_process() {
     let site = site_with(&["cases"]);
-    for level in ["auto", "sync", "syscall"] {
+    for level in ["serial", "sync", "syscall"] {
         transparent(&site, &format!("--level {level}"), "./cases killed", SIGSYS_STATUS);
     }
 }
@@ -105,7 +105,7 @@ fn the_kernel_gets_the_filter_for_a_program_that_is_not_recorded() {
     expect_message(&ended, &["deny-static is not recorded"]);
     // This recording has ended when `rm` starts.
     site.write("late.sh", "head -c 4M /dev/urandom >/dev/null; rm keep.txt\n");
-    for level in ["auto", "syscall"] {
+    for level in ["serial", "sync"] {
         recorded(&site, &format!("--level {level} --max-size 1M"), "./no_removal sh late.sh", 1);
     }
 }
@@ -123,7 +123,7 @@ fn an_execve_that_fails_after_the_kernel_got_the_filter_has_a_line() {
 fn a_listener_is_refused_with_a_line() {
     let site = site_with(&["listener"]);
     site.run("./listener").expect_code(0);
-    for level in ["auto", "syscall"] {
+    for level in ["serial", "sync"] {
         let ended = site.run(&format!("relive record --keep-failed --level {level} ./listener")).expect_code(1);
         expect_message(&ended, &["seccomp with SECCOMP_FILTER_FLAG_NEW_LISTENER", "fails with EINVAL"]);
         expect_message(&ended, &["relive may have caused this failure"]);

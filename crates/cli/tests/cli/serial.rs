@@ -1,8 +1,8 @@
 //! Tests the serial level, the automatic choice of a level, and `relive hunt`.
 
-mod auto;
 mod chaos;
 mod commands;
+mod default;
 mod hot_code;
 mod hunt;
 mod invariants;
@@ -11,6 +11,7 @@ mod pipes;
 mod programs;
 mod stops;
 mod ticks;
+mod untranslated;
 
 use relive_testing::sandbox::{Run, Sandbox};
 use std::path::Path;

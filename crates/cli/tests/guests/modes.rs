@@ -33,7 +33,14 @@ fn tier(guest: &Guest, index: usize, mode: Mode) -> Tier {
             Tier::Quick
         }
         Mode::Replay if Mode::Environment.suits(guest) => Tier::Matrix,
-        Mode::Native | Mode::Record | Mode::Syscall | Mode::Dbi | Mode::Gdb | Mode::Chaos | Mode::Driven
+        Mode::Native
+        | Mode::Record
+        | Mode::Syscall
+        | Mode::Preloaded
+        | Mode::Dbi
+        | Mode::Gdb
+        | Mode::Chaos
+        | Mode::Driven
             if index > 0 =>
         {
             Tier::Matrix

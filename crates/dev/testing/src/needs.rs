@@ -180,6 +180,8 @@ pub const RELEASES: Need = probed(
     "for commit in $(grep -o '^[0-9a-f]*' xtask/releases.txt); do test -x target/released/$commit/relive || exit; done",
     Other("run `cargo xtask released`"),
 );
+/// Two processors.
+pub const TWO_CORES: Need = probed("two cores", "test $(nproc) -ge 2", Other("use a machine that has them"));
 /// The right to make user, mount, network and pid namespaces. Containers often deny it.
 pub const NAMESPACES: Need = probed(
     "namespaces",

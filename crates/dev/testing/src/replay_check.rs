@@ -64,23 +64,36 @@ fn record_and_replay(level: &str, command: &[&str], flags: &[&str], scratch: &Pa
     recorded
 }
 
-/// Records and replays `command`, and returns the output of the first recording. If `varies` is set, two recordings
-/// must differ.
+/// Records and replays `command` by default and at the sync level, and returns the output of the first recording. If
+/// `varies` is set, two recordings must differ.
 pub fn check(varies: bool, command: impl Fn(&Path) -> Vec<String>) -> String {
     let scratch = tempfile::tempdir().expect("a folder");
     let words = command(scratch.path());
-    let (printed, differ) = record_and_replay_repeatedly("auto", varies, &[], &words, scratch.path());
+    // Threads that take turns may well do so in the same order twice.
+    let (printed, _) = record_and_replay_repeatedly("serial", false, &[], &words, scratch.path());
+    let (_, differ) = record_and_replay_repeatedly("sync", varies, &[], &words, scratch.path());
     assert!(!varies || differ, "{words:?} printed the same in all recordings");
     printed
 }
 
-/// Records and replays `command`. No replay may fall back to strict timestamp order: neither the first, nor those that
+/// Like [`check`], only by default. For a program that synchronises in ways which the sync level does not order.
+pub fn check_in_turns(varies: bool, command: impl Fn(&Path) -> Vec<String>) -> String {
+    let scratch = tempfile::tempdir().expect("a folder");
+    let words = command(scratch.path());
+    let (printed, differ) = record_and_replay_repeatedly("serial", varies, &[], &words, scratch.path());
+    assert!(!varies || differ, "{words:?} printed the same in all recordings");
+    printed
+}
+
+/// Records and replays `command` at the sync level. No replay may fall back to strict timestamp order: neither the first, nor those that
 /// use the derived order.
 pub fn check_without_retry(command: impl Fn(&Path) -> Vec<String>) {
     let scratch = tempfile::tempdir().expect("a folder");
     let (words, trace) = (command(scratch.path()), scratch.path().join("trace"));
-    let recorded =
-        run(Command::new(crate::binary()).args(["record", "-q", "-o"]).arg(&trace).arg("--").args(words), LIMIT);
+    let recorded = run(
+        Command::new(crate::binary()).args(["record", "-q", "--level", "sync", "-o"]).arg(&trace).arg("--").args(words),
+        LIMIT,
+    );
     assert_eq!(recorded.code, 0, "{}\n{}", recorded.line, recorded.stderr);
     for _ in 0..replay_count() {
         let replayed = run(Command::new(crate::binary()).args(["replay", "--verbose"]).arg(&trace), LIMIT);
@@ -117,8 +130,8 @@ fn record_and_replay_repeatedly(
     (String::from_utf8_lossy(&recordings[0]).into_owned(), differ(&recordings))
 }
 
-/// Records and replays a guest that receives asynchronous signals while it runs user code. The level is sync, where a replay
-/// must find their places by the registers.
+/// Records and replays a guest that receives asynchronous signals while it runs user code. At the sync level, and by default
+/// before the first thread or timer, a replay must find their places by the registers.
 ///
 /// The guest's last argument is its run length, which is halved unless `RELIVE_LONG=1` is set. The length is doubled
 /// while no two recordings differ, because on a fast machine the guest may finish before any signal arrives.
@@ -128,6 +141,7 @@ pub fn check_async_signals(flags: &[&str], name: &'static str, arguments: &'stat
     let (rounds, before) = words.split_last().expect("its name at least");
     let rounds: u32 = rounds.parse().expect("a number");
     let first = if long() { rounds } else { rounds / 2 };
+    record_and_replay_repeatedly("serial", false, flags, &[before, &[first.to_string()]].concat(), scratch.path());
     let differ = (0..RUN_LENGTHS_MAX).any(|times| {
         let words = [before, &[(first << times).to_string()]].concat();
         record_and_replay_repeatedly("sync", true, flags, &words, scratch.path()).1

@@ -64,8 +64,6 @@ pub struct AnalysisExtras {
     /// Look first for accesses through which threads synchronise. Look for races only if the recording already orders
     /// all of those, because most races disappear once they are ordered.
     pub ordering_first: bool,
-    /// Identify no access if the detection pass diverges, because the caller then records again.
-    pub needs_whole_run: bool,
 }
 
 /// The result of a race analysis.
@@ -189,7 +187,7 @@ impl Detector {
         let gaps = coverage::of_processes(&self.replayer, &unseen, &sharers);
         let complete = complete && !has_gaps && gaps.is_empty();
         let mut found = RawReport { complete, unobserved: [missed, gaps].concat(), ..RawReport::default() };
-        let goes_on = self.replayer.goes_on_after(&first.ending) && !(extras.needs_whole_run && left_at.is_some());
+        let goes_on = self.replayer.goes_on_after(&first.ending);
         let ordering = if goes_on && (extras.ordering_first || self.replayer.instrument().stuck_spin.is_some()) {
             self.ordering_pass(&folder, &lines, &found, options, on_pass)?
         } else {

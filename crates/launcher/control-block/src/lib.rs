@@ -9,15 +9,12 @@ pub mod control_block;
 mod debug_info;
 mod disk_space;
 pub mod fd_server;
-pub mod level;
 pub mod limits;
 pub mod scan_cache;
 
 use control_block::ControlBlock;
-use level::{Choice, Chooser};
 use relive_binaries::liveness;
 use relive_binaries::ordered_accesses::Declared;
-use relive_processes::launch::Runtime;
 use relive_processes::procfs;
 use relive_store::data_file::{self, Series};
 use relive_sys::linux::constants::errno::EIO;
@@ -54,7 +51,6 @@ struct Work {
     refused: AtomicBool,
     alarm: OwnedFd,
     declared: Option<Declared>,
-    chooser: OnceLock<Chooser>,
     disk_space: OnceLock<disk_space::DiskSpace>,
     /// Tells by its id whether a new process must not run.
     is_unwanted: OnceLock<fn(u32) -> bool>,
@@ -82,7 +78,6 @@ impl Service {
             refused: AtomicBool::new(false),
             alarm,
             declared,
-            chooser: OnceLock::new(),
             disk_space: OnceLock::new(),
             is_unwanted: OnceLock::new(),
             unwanted: OnceLock::new(),
@@ -92,22 +87,12 @@ impl Service {
         Ok(Self { work, thread: Some(thread) })
     }
 
-    /// Makes the service answer the questions of `--level auto`.
-    pub fn choose_levels(&self, runtime: &Runtime) {
-        self.work.chooser.get_or_init(|| Chooser::new(runtime, &self.work.folder));
-    }
-
     /// Makes the service free the reserved space of ended processes, and compress finished data if `compresses`.
     pub fn save_space(&self, compresses: bool) {
         match disk_space::DiskSpace::start(Arc::clone(&self.work.shared), self.work.folder.clone(), compresses) {
             Ok(thread) => _ = self.work.disk_space.set(thread),
             Err(error) => log::debug!("the trace is compressed only at its end: {error}"),
         }
-    }
-
-    /// The level that `--level auto` has chosen, if any process has asked.
-    pub fn choice(&self) -> Option<Choice> {
-        self.work.chooser.get()?.choice()
     }
 
     /// Makes the service hold back the first new process whose id `is_unwanted` accepts, and raise the alarm.
@@ -159,7 +144,6 @@ impl Work {
                 }
             }
             liveness::answer(&control.liveness, |pid| self.shared.is_mapped_by(pid));
-            self.chooser.get().inspect(|chooser| chooser.answer(control));
             // The answer opens a file that the program names, and changes the manifest.
             if !self.shared.is_replay() {
                 answers.extend(debug_info::answer(&self.shared, self.declared.as_ref(), &self.folder));

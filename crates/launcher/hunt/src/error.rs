@@ -40,12 +40,6 @@ pub enum HuntError {
     /// The program passes natively, but fails in each recorded run, in which relive has refused it this call.
     #[error("hunt: the program passes without relive, and fails whenever relive records it: {0}")]
     Refused(String),
-    /// All runs have passed without their leak check, but a native run has failed.
-    #[error(
-        "hunt: the program fails without relive, but passes when recorded, which turns off its sanitizer's leak check; run \
-         it without relive to see why"
-    )]
-    FailsWithLeakCheck,
     /// The race analysis has claimed a verdict, but its result cannot be read.
     #[error("read the race analysis of run {run}: {cause}")]
     Findings {

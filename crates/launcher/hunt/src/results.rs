@@ -164,8 +164,6 @@ pub struct Summary {
     pub skipped_seconds: Option<String>,
     pub(crate) capacity: Capacity,
     pub(crate) usual: Usual,
-    /// Some run has passed without its sanitizer's leak check.
-    pub(crate) lacks_leak_check: bool,
     pub(crate) longest_run: Duration,
     pub(crate) most_cpu_time: Duration,
 }

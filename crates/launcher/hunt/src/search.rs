@@ -21,7 +21,6 @@ use relive_debuginfo::frames::VirtualMachine;
 use relive_processes::launch::signals::BlockedSignals;
 use relive_runners::KnownSigns;
 use relive_store::saved_files::binaries;
-use relive_trace::interference::Kind;
 use relive_trace::recording::Recording;
 use std::io;
 use std::time::Duration;
@@ -94,7 +93,7 @@ impl Hunt<'_> {
         loop {
             self.start_or_end()?;
             if self.jobs.is_empty() {
-                return self.check_leaks().map(|()| None);
+                return Ok(None);
             }
             wait_for(self.jobs.iter(), &self.blocked)?;
             self.summary.capacity.watch();
@@ -252,7 +251,6 @@ impl Hunt<'_> {
         }
         self.add_cost(job);
         self.budget.add_run(job.elapsed());
-        self.summary.lacks_leak_check |= job.interference(Kind::LeakCheck).is_some();
         if job.run == 1 {
             self.summary.warnings = job.own_lines().unwrap_or_default();
         }

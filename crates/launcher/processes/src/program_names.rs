@@ -20,31 +20,10 @@ pub enum Kind {
     TestStarter,
     /// It starts the ranks of an MPI job.
     MpiLauncher,
-    /// It has a data race that changes its run.
-    Racy,
-    /// Its subcommand `grep` has one.
-    RacyInGrep,
     /// The executable of Python, which may have the interpreter linked statically.
     Python,
-    /// The same for Node.js.
-    Node,
-    /// The interpreter of Python.
-    PythonLibrary,
-    /// The runtime of Node.js.
-    NodeLibrary,
-    /// The Java virtual machine.
-    JavaLibrary,
     /// It generates code for the optional extensions of the processor.
     CodeGenerator,
-    /// A runtime of OpenMP.
-    OpenMpLibrary,
-    /// `OpenBLAS`.
-    OpenBlasLibrary,
-    /// A garbage collector that stops the program's threads with signals.
-    CollectorLibrary,
-    /// Its atomics and futex calls belong to functions that relive intercepts, or its callers show by their imports that
-    /// they reach them.
-    SystemLibrary,
     /// A part of glibc.
     Glibc,
     /// The runtime library of C++, of Fortran or of the compiler.
@@ -58,7 +37,6 @@ pub enum Kind {
 enum Form {
     Exact,
     Prefix,
-    Part,
     /// As in `python3.11`.
     Versioned,
     /// As in `mpirun.mpich`.
@@ -74,8 +52,6 @@ struct Row {
     /// What follows from a match.
     effect: &'static str,
 }
-
-const SERIAL: &str = "a process with threads that runs it gets the serial level";
 
 const fn row(kind: Kind) -> Row {
     let (form, names, effect) = match kind {
@@ -99,27 +75,11 @@ const fn row(kind: Kind) -> Row {
         Kind::MpiLauncher => {
             (Form::WithExtension, "mpirun mpiexec orterun prterun srun", "it is taken for the launcher of an MPI job")
         }
-        // The threads of GNU sort read the state of a merge without its lock.
-        Kind::Racy => (Form::Versioned, "sort", SERIAL),
-        // Unlike those of git's other commands, its threads race to find out whether the output is a terminal.
-        Kind::RacyInGrep => (Form::Exact, "git", "with threads and the argument grep it gets the serial level"),
-        Kind::Python => (Form::Versioned, "python", SERIAL),
-        Kind::Node => (Form::Versioned, "node nodejs", SERIAL),
-        Kind::PythonLibrary => (Form::Prefix, "libpython", SERIAL),
-        Kind::NodeLibrary => (Form::Prefix, "libnode.so", SERIAL),
-        Kind::JavaLibrary => (Form::Prefix, "libjli.so libjvm.so", SERIAL),
+        Kind::Python => (Form::Versioned, "python", "a hunt knows that its threads share one interpreter lock"),
         Kind::CodeGenerator => (
             Form::Prefix,
             "libjvm.so libclrjit.so",
             "a replay needs the recording processor's extensions for vectors and cryptography",
-        ),
-        Kind::OpenMpLibrary => (Form::Prefix, "libgomp libomp.so libomp5 libiomp5", SERIAL),
-        Kind::OpenBlasLibrary => (Form::Part, "openblas", "a rank that loads it gets the serial level with --messages"),
-        Kind::CollectorLibrary => (Form::Prefix, "libgc.so", "a rank with threads that loads it gets the serial level"),
-        Kind::SystemLibrary => (
-            Form::Prefix,
-            "libc.so libc- ld-linux ld-2 libpthread libstdc++ libc++ libgcc_s",
-            "its code does not count for the choice of the level",
         ),
         Kind::Glibc => (
             Form::Prefix,
@@ -145,7 +105,6 @@ impl Form {
         match self {
             Self::Exact => name == listed,
             Self::Prefix => name.starts_with(listed),
-            Self::Part => name.contains(listed),
             Self::Versioned => name.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.') == listed,
             Self::WithExtension => name.split('.').next() == Some(listed),
             Self::Toolchain => {
@@ -195,10 +154,7 @@ mod tests {
             ),
             (Kind::Probe, "[ git", "git2 grep.sh"),
             (Kind::Python, "python python3.11", "python3-config"),
-            (Kind::Node, "node nodejs", "node_exporter"),
             (Kind::MpiLauncher, "mpirun mpiexec.hydra", "mpirunner"),
-            (Kind::OpenMpLibrary, "libgomp.so.1", "libompitrace.so"),
-            (Kind::OpenBlasLibrary, "libscipy_openblas64_.so", "libblas.so.3"),
         ] {
             assert!(included.split(' ').all(|name| kind.includes(name)), "{kind:?}");
             assert!(!others.split(' ').any(|name| kind.includes(name)), "{kind:?}");

@@ -29,7 +29,6 @@ use relive_binaries::ordered_accesses::declared::Incomplete;
 use relive_binaries::ordered_accesses::{Declared, OrderedAccesses};
 use relive_control_block::control_block::{ControlBlock, Setup};
 use relive_control_block::fd_server::FdServer;
-use relive_control_block::level::Choice;
 use relive_control_block::limits::{self, Limit, Limits};
 use relive_control_block::{Service, scan_cache};
 use relive_mpi::{Member, NestedJob};
@@ -79,8 +78,8 @@ pub struct RecordOptions<'a> {
     pub is_order_only: bool,
     /// Which operations are ordered. Levels above [`Level::Sync`] need `environment`.
     pub level: Level,
-    /// With [`Level::Sync`] and `environment`: record the processes that need it at the serial level.
-    pub chooses_level: bool,
+    /// End the recording if the program starts an MPI job, which must be recorded as one.
+    pub stops_at_job: bool,
     /// Which programs run at the syscall level.
     pub syscall_level: SyscallLevel,
     /// With `environment`: hide the processor's features beyond this level.
@@ -147,8 +146,6 @@ pub struct Recorded {
     pub interference: Vec<Interference>,
     /// How often threads waited for each other through direct system calls, which only `--level atomics` orders.
     pub unordered_waits: u64,
-    /// The level that was chosen for the program's threads.
-    pub choice: Option<Choice>,
     /// At the atomics level, the files whose atomic accesses are not all known.
     pub partly_known: Option<Vec<Incomplete>>,
     /// Why the launcher killed the program, if it did.
@@ -200,7 +197,7 @@ fn begin(
         start.random.clone_from(random);
     }
     log::debug!("recording {} to {}", program.path.display(), folder.display());
-    log::debug!("level {:?}; automatic: {}; inputs: {environment}", options.level, options.chooses_level);
+    log::debug!("level {:?}; inputs: {environment}", options.level);
     let mut leaves = if environment { cpuid::read_leaves() } else { Vec::new() };
     if let Some(level) = options.cpu {
         assert!(environment, "only a recording with inputs answers cpuid");
@@ -275,14 +272,8 @@ fn record_as(
     let ending = session.hang_watch.map_or_default(hangs::HangWatch::finish);
     let cut_off = closing::close(&shared, data, &mut cut);
     manifest.cut_off.clone_from(&cut_off);
-    let choice = service.choice();
     drop((timer, service, fd_server));
-    let syscall_level_images = shared.control().scheduler.syscall_level_images.load(Relaxed);
-    if syscall_level_images > 0 || choice.as_ref().is_some_and(|choice| choice.serial.is_some()) {
-        manifest.level = Level::Serial;
-    }
     manifest.chaos = options.chaos.map(|chaos| chaos.described(shared.control(), ending));
-    startup::check_level(program, manifest.level)?;
     startup::check_started(&shared, data, (program, runtime), outcome)?;
     scan_cache.save(&shared);
     if options.keeps_only_failure && blocked.poll_termination().is_none() && has_passed(outcome) {
@@ -301,7 +292,7 @@ fn record_as(
     let mut closed = Recorded { seed: options.chaos.map(|it| it.seed), ..summary(&shared, folder, outcome, finished) };
     closed.hidden_warnings.extend(file_copies(options));
     closed.partly_known = declared.as_ref().map(Declared::incomplete);
-    Ok(Recorded { ordered: met.count(), left_running: cut_off.len(), cut_off, choice, hang: ending.hang, ..closed })
+    Ok(Recorded { ordered: met.count(), left_running: cut_off.len(), cut_off, hang: ending.hang, ..closed })
 }
 
 /// Hands the trace's copies to the store, if that is due. Returns a warning for each damaged one.
@@ -322,8 +313,7 @@ fn serve(
     is_rank: bool,
 ) -> io::Result<Service> {
     let service = Service::start(Arc::clone(shared), data.to_owned(), Series::Recorded, declared)?;
-    service.choose_levels(options.runtime);
-    if !is_rank && options.chooses_level && !options.keeps_only_failure {
+    if !is_rank && options.stops_at_job {
         service.hold_back(NestedJob::is_started_by);
     }
     // Most runs of a hunt are short, and are deleted. So are the segments of a ring.
@@ -375,7 +365,6 @@ fn summary(shared: &ControlBlock, folder: &Path, outcome: Outcome, finished: io:
         hidden_warnings: hidden_warnings(shared),
         interference: closing::interference(shared),
         unordered_waits: shared.control().unordered_waits.load(Relaxed),
-        choice: None,
         partly_known: None,
         hang: None,
         seed: None,
@@ -393,7 +382,6 @@ fn ordered(options: &RecordOptions<'_>, declared: Option<&Declared>) -> OrderedA
 fn flags_of(options: &RecordOptions<'_>) -> u32 {
     let environment = if options.environment { flag::ENVIRONMENT } else { 0 };
     let level = match options.level {
-        Level::Sync if options.chooses_level => flag::AUTO,
         Level::Sync => 0,
         Level::Atomics => flag::ATOMICS,
         Level::Serial => flag::SERIAL,
@@ -433,7 +421,7 @@ fn begin_manifest(
     manifest.environment_recorded = options.environment;
     manifest.inputs_left_out = !options.environment && !options.is_order_only;
     manifest.syscall_level = options.syscall_level;
-    (manifest.level, manifest.level_chosen) = (options.level, options.chooses_level);
+    manifest.level = options.level;
     manifest.mpi = member.map(|rank| rank.described(options));
     if member.is_some() {
         // List the libraries now, because the MPI launcher may kill this process together with the rank.

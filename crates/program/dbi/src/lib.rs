@@ -75,8 +75,8 @@ pub use reclaim::outside_cache;
 pub use register::{Gpr, GprSet};
 pub use routine::RoutineWriter;
 pub use schedule::{
-    BUDGET_MAX, CONDITIONS_MAX, COUNTDOWN_DEPTHS, COUNTDOWNS, Cause, Countdown, Countdowns, Equality, MemoryOperand, Pace, Place, PointKind, Progress,
-    Scheduler, SyscallAction, blocks_signals, deferred_signal, leave_lsl_alone,
+    BUDGET_MAX, CONDITIONS_MAX, COUNTDOWN_DEPTHS, COUNTDOWNS, Cause, Countdown, Countdowns, Equality, MemoryOperand,
+    Pace, Place, PointKind, Progress, Scheduler, SyscallAction, blocks_signals, deferred_signal, leave_lsl_alone,
 };
 pub use thread::Thread;
 pub use tool::{Access, AccessKind, DecodedBlock, Note, Plain, Site, Tool, Treatment};

@@ -214,15 +214,9 @@ fn before_thread(pc: usize) {
         plug_ins::show();
         interpose::modules_changed();
     }
-    if role() == Role::RecordContained && holds_order() {
-        let (rank, pool) = (&control::control_block().rank, interpose::Pool::at(pc));
-        rank.thread_creator.store(pc as u64, Ordering::Release);
-        if pool.is_some() {
-            rank.starts_pool.store(1, Ordering::Release);
-        }
-        if pool == Some(interpose::Pool::OpenBlas) {
-            openmp::unordered::openblas_starts();
-        }
+    let is_parallel = role() == Role::RecordContained && !control::has_flag(flag::SERIAL);
+    if is_parallel && interpose::Pool::at(pc) == Some(interpose::Pool::OpenBlas) {
+        openmp::unordered::openblas_starts();
     }
     guide::order_begins();
 }

@@ -50,7 +50,7 @@ pub(super) fn keeping_libc_state<R: Default>(mut call: impl FnMut() -> R) -> R {
 /// Called before the program initialises MPI, in every role.
 #[cold]
 pub(super) fn before_init() {
-    if !crate::holds_order() || control::has_flag(flag::GUIDED) {
+    if !crate::holds_order() && control::quirks().schedules_before_mpi_init || control::has_flag(flag::GUIDED) {
         scheduler::before_library_threads(thread::current());
     } else if role().stores() {
         scheduler::before_native_threads();

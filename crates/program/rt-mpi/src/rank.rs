@@ -46,10 +46,6 @@ impl Steering for Rank {
         crate::before_thread(pc);
     }
 
-    fn level_is_chosen(&self) {
-        crate::openmp::unordered::own_threads_start();
-    }
-
     fn index_of_child(&self, parent: u32, child_number: u32) -> Option<u32> {
         guide::index_of_child(parent, child_number)
     }

@@ -52,12 +52,12 @@ use relive_trace::schedule::Position;
 
 pub(crate) use blocking::may_wait;
 pub(crate) use code::{is_in_libc, note_code, note_vdso};
-pub(crate) use debugger::locks;
 pub(crate) use debugger::names::Name as ThreadName;
 pub use debugger::signals::before_handler;
 pub(crate) use debugger::uncounted::{at_fork, at_syscall};
 pub use debugger::uncounted::{at_mpi_step, at_restored_write};
 pub(crate) use debugger::{allow_checkpoint, hold, signals::before_fatal_signal};
+pub(crate) use debugger::{locks, note_code as note_library};
 pub use replaying::is_in_last_runs;
 
 pub use driven::leave_natively;

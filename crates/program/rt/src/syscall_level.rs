@@ -20,6 +20,7 @@ mod sharing;
 pub(crate) mod snapshot;
 mod suspension;
 mod task;
+mod tracing;
 pub(crate) mod untranslated;
 mod vdso;
 

@@ -119,4 +119,6 @@ quirks! {
     loses_seccomp_filters before 21,
     /// The vDSO of the syscall level has no section headers.
     has_vdso_without_sections before 21,
+    /// A rank that stores all its messages comes under the scheduler before `MPI_Init`, or never.
+    schedules_before_mpi_init before 21,
 }

@@ -87,8 +87,10 @@ fn can_start(error: &ProgramError) -> bool {
 fn check_fit(program: &Program, options: &RecordArgs) -> Result<()> {
     let mut tested = program.executable.clone();
     let mut records_inputs = !options.order_only;
+    let mut is_preloaded =
+        !matches!(options.level, Level::Serial | Level::Syscall) || mpi::singleton(program).is_some();
     if let Some(launcher) = Launcher::of(program)? {
-        records_inputs = job::asks_for_inputs(options);
+        (records_inputs, is_preloaded) = (job::asks_for_inputs(options), true);
         match Program::find_any(&[launcher.program().to_owned()]) {
             Ok(of_ranks) => tested = of_ranks.executable,
             Err(error @ ProgramError::NotRecordable { .. }) => return Err(error.into()),
@@ -96,7 +98,7 @@ fn check_fit(program: &Program, options: &RecordArgs) -> Result<()> {
             Err(_) => {}
         }
     }
-    if records_inputs && checks_leaks(&tested) {
+    if records_inputs && is_preloaded && checks_leaks(&tested) {
         bail!(LEAK_CHECK_OBSTACLE);
     }
     match TightLimit::current() {

@@ -4,8 +4,7 @@
 //! Without `--verbose` a report has at most eight lines. That leaves two of ten for an earlier non-fatal divergence.
 
 use super::args::ReplayArgs;
-use crate::{detector, embedded, message, output};
-use relive_control_block::level::DivergedPrograms;
+use crate::{detector, message, output};
 use relive_mpi::{JobTrace, has_started_launcher};
 use relive_session::replay::Replayer;
 use relive_session::replay::divergence::{Remedy, Report, has_parallel_threads};
@@ -43,11 +42,11 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
              before the launcher",
         );
     }
-    let is_automatic = report.remedy == Remedy::RecordSerial
-        && manifest.level_chosen
+    let may_race = report.remedy == Remedy::RecordSerial
+        && manifest.environment_recorded
         && manifest.mpi.is_none()
         && !options.allow_rebuilt;
-    let race = (is_automatic && !options.gdb && options.serve.is_none())
+    let race = (may_race && !options.gdb && options.serve.is_none())
         .then(|| detector::first_race(replayer, report, &detector::Settings::allowing(options.allow(), options.quiet)))
         .flatten();
     message::say(format_args!("likely cause: {}{}", race.as_ref().unwrap_or(&report.likely), report.timeouts));
@@ -72,13 +71,6 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
         message::say(format_args!(
             "to provoke a failure, also that of a missing fence, which the serial level hides: {command}"
         ));
-    }
-    if is_automatic && remember(report, manifest).is_ok() {
-        let command = record_command(manifest, &["--level", "serial"]);
-        message::say(format_args!(
-            "to record every context switch, which is now the default for this program: {command}"
-        ));
-        return;
     }
     advise_last(replayer, report, options);
 }
@@ -135,12 +127,6 @@ fn races_command(replayer: &Replayer, report: &Report, options: &ReplayArgs) -> 
     let allowed = options.allow_processor.then_some("--allow-processor");
     let words = ["relive", "races"].into_iter().chain(flags.iter().map(String::as_str)).chain(allowed);
     Some(output::command(words.map(OsStr::new).chain([trace.as_os_str()])))
-}
-
-/// Makes `--level auto` choose the serial level for the program that diverged.
-fn remember(report: &Report, manifest: &Manifest) -> anyhow::Result<()> {
-    let program = report.program.as_deref().unwrap_or(manifest.program.path.as_path());
-    Ok(DivergedPrograms::of(&embedded::runtime()?).add(program)?)
 }
 
 /// Prints indented lines about the other threads or ranks: all with `--verbose`, otherwise the first few.

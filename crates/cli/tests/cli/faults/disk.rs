@@ -53,7 +53,7 @@ fn a_full_disk_stops_the_recording_and_not_the_program() {
     let trace = folder.path().join("trace");
     std::fs::create_dir(&small).expect("a mount point");
     let script = format!(
-        "mount -t tmpfs -o size={SMALL_FS_SIZE} none {small} && {RELIVE} record -o {small}/trace -- \
+        "mount -t tmpfs -o size={SMALL_FS_SIZE} none {small} && {RELIVE} record --level=sync -o {small}/trace -- \
          {} {THREAD_COUNT} 1000; code=$?; cp -r {small}/trace {}; exit $code",
         program.display(),
         trace.display(),

@@ -18,7 +18,7 @@ fn common_heap_errors_crash_as_they_do_natively() {
 #[test]
 fn padding_absorbs_one_byte_too_many() {
     let sandbox = sandbox_with("heap_padding.c", "");
-    assert_eq!(record_and_replay(&sandbox, "auto", &["./p"]).stdout, "usable 24, neighbour 'intact'\n");
+    assert_eq!(record_and_replay(&sandbox, "serial", &["./p"]).stdout, "usable 24, neighbour 'intact'\n");
 }
 
 #[test(full)]
@@ -80,5 +80,5 @@ fn the_allocator_obeys_its_settings() {
     let tuned = "GLIBC_TUNABLES=glibc.malloc.tcache_count=2:glibc.malloc.arena_max=2";
     assert_eq!(record_and_replay(&sandbox, "sync", &["env", tuned, "./p"]).status, Some(0));
     run(&sandbox, "echo 'char *malloc(long); int main(void) { return malloc(5000)[100]; }' | gcc -w -xc - -o fresh");
-    assert_eq!(record_and_replay(&sandbox, "auto", &["env", "MALLOC_PERTURB_=250", "./fresh"]).status, Some(5));
+    assert_eq!(record_and_replay(&sandbox, "serial", &["env", "MALLOC_PERTURB_=250", "./fresh"]).status, Some(5));
 }

@@ -4,11 +4,11 @@ use super::{build, record_and_replay, run, sandbox_with};
 use relive_testing::needs;
 use relive_testing::sandbox::Sandbox;
 
-/// Checks the exit status and the start of the output of a guest, at the default and at the serial level.
+/// Checks the exit status and the start of the output of a guest, by default and through the preloaded library.
 #[track_caller]
 fn check(file: &str, status: i32, output: &str) -> Sandbox {
     let sandbox = sandbox_with(file, "");
-    for level in ["auto", "serial"] {
+    for level in ["serial", "preloaded"] {
         let recorded = record_and_replay(&sandbox, level, &["./p"]);
         assert_eq!(recorded.status, Some(status), "{level}: {}", recorded.stderr);
         assert!(recorded.stdout.starts_with(output), "{level}: {}", recorded.stdout);
@@ -18,45 +18,35 @@ fn check(file: &str, status: i32, output: &str) -> Sandbox {
 }
 
 #[test(full)]
-fn cpp_is_serial_with_futures_and_parallel_without() {
-    for (flags, choice) in [("-O1 -DFUTURES", "level serial, because p uses C++ futures"), ("", "level sync")] {
+fn a_pool_of_cpp_replays_with_futures_and_without() {
+    for flags in ["-O1 -DFUTURES", ""] {
         let sandbox = sandbox_with("future_pool.cpp", flags);
-        let recorded = record_and_replay(&sandbox, "auto", &["./p"]);
-        assert!(recorded.stdout == "10000\n" && recorded.stderr.contains(choice), "{}", recorded.stderr);
+        assert_eq!(record_and_replay(&sandbox, "serial", &["./p"]).stdout, "10000\n");
         assert!(run(&sandbox, "relive races -q").stdout.starts_with("no data races"));
     }
 }
 
 #[test(full)]
-fn atomic_instructions_choose_the_serial_level_also_for_live_races() {
+fn live_races_are_found_in_turns_and_in_parallel() {
     let sandbox = sandbox_with("racy_counter.c", "");
-    for operation in ["__sync_fetch_and_add", "__sync_lock_test_and_set"] {
-        run(
-            &sandbox,
-            &format!("echo 'int f(int *at) {{ return {operation}(at, 1); }}' | gcc -shared -xc - -o libf.so"),
-        );
-        let live = |flags| sandbox.shell(&format!("\"$RELIVE\" races --live {flags} -- env LD_PRELOAD=./libf.so ./p"));
-        for (flags, is_serial) in [("", true), ("--level sync", false)] {
-            let found = live(flags);
-            assert_eq!(found.status, Some(66), "{}", found.stderr);
-            assert_eq!(found.stderr.contains("level serial, because p has threads and atomic instructions"), is_serial);
-        }
+    for flags in ["", "--level sync"] {
+        let found = sandbox.shell(&format!("\"$RELIVE\" races --live {flags} -- env ./p"));
+        assert_eq!(found.status, Some(66), "{}", found.stderr);
     }
 }
 
 #[test(full)]
-fn shared_memory_chooses_the_serial_level() {
-    let recorded = record_and_replay(&sandbox_with("shared_tickets.c", ""), "auto", &["./p"]);
-    assert!(recorded.stderr.contains("level serial, because p uses shared memory"), "{}", recorded.stderr);
+fn processes_that_share_memory_take_turns() {
+    let recorded = record_and_replay(&sandbox_with("shared_tickets.c", ""), "serial", &["./p"]);
     assert_eq!(recorded.stdout.lines().map(|line| line.parse::<u32>().unwrap()).sum::<u32>(), 10_000_000);
     check("shared_futex_before_threads.c", 0, "woken: 0\n");
 }
 
 #[test(full)]
-fn a_serial_trace_replays_with_an_added_print() {
+fn a_serial_trace_of_the_preloaded_library_replays_with_an_added_print() {
     for flags in ["-fopenmp", "-fopenmp -no-pie"] {
         let sandbox = sandbox_with("added_print.c", flags);
-        assert!(record_and_replay(&sandbox, "auto", &["./p"]).stderr.contains("level serial"));
+        record_and_replay(&sandbox, "preloaded", &["./p"]);
         build(&sandbox, "added_print.c", &format!("{flags} -DMORE"));
         let replayed = run(&sandbox, "relive replay --allow-rebuilt");
         assert_eq!(replayed.stdout, "63\n");
@@ -69,10 +59,10 @@ fn a_serial_trace_replays_with_an_added_print() {
 }
 
 #[test(full)]
-fn a_serial_trace_with_signals_replays_under_ptrace() {
+fn such_a_trace_with_signals_replays_under_ptrace() {
     needs::GDB.require();
     let sandbox = sandbox_with("failed_create.c", "");
-    run(&sandbox, "relive record --level serial ./p signals");
+    run(&sandbox, "relive record --level preloaded ./p signals");
     let debugged = run(&sandbox, "relive replay --gdb --ptrace --gdb-batch --gdb-command run");
     assert!(debugged.stdout.contains("500 jobs") && debugged.stdout.contains("exited normally"), "{}", debugged.stderr);
 }
@@ -80,7 +70,7 @@ fn a_serial_trace_with_signals_replays_under_ptrace() {
 #[test(full)]
 fn failed_thread_creations_replay() {
     let sandbox = check("failed_create.c", 0, "500 jobs");
-    for level in ["auto", "serial"] {
+    for level in ["serial", "preloaded"] {
         assert_eq!(record_and_replay(&sandbox, level, &["./p", "signals"]).stdout, "500 jobs were not pinned\n");
     }
 }
@@ -96,7 +86,6 @@ fn processes_in_a_pid_namespace_replay() {
     needs::NAMESPACES.require();
     check("pid_namespace_crash.c", 0, "the sandbox died of signal 11\n");
     let sandbox = check("pid_namespace_orphan.c", 0, "the sandbox has ended\n");
-    assert!(run(&sandbox, "relive record ./p").stderr.contains("level sync, because p "));
     build(&sandbox, "shared_tickets.c", "");
     let nested = run(&sandbox, "unshare -Ur $RELIVE record -o nested unshare -pf ./p");
     assert_eq!(nested.stdout.lines().count(), 2, "{}", nested.stderr);
@@ -148,21 +137,21 @@ fn a_spawned_child_leaves_its_parents_handlers() {
 #[test]
 fn the_heap_stays_where_it_is_when_a_non_pie_program_grows() {
     let script = r#"printf %s 'char data[N]; int main(void) { __builtin_printf("%p\n", __builtin_malloc(1)); }' > p.c
-        gcc -no-pie -DN=1 p.c -o p; sleep 0.05; relive record ./p
+        gcc -no-pie -DN=1 p.c -o p; sleep 0.05; relive record --parallel ./p
         gcc -no-pie -DN=99999 p.c -o p; relive replay --allow-rebuilt"#;
     let printed = run(&Sandbox::new(), script).stdout;
     assert!(matches!(printed.lines().collect::<Vec<_>>()[..], [first, second] if first == second), "{printed}");
 }
 
 #[test(full)]
-fn git_stays_parallel_except_for_grep() {
+fn git_replays_although_its_threads_race() {
     needs::program("git").require();
     let sandbox = Sandbox::new();
     run(&sandbox, "git init -q; for n in $(seq 50); do seq $n 999 > f$n; done; git add f*");
-    let grep = record_and_replay(&sandbox, "auto", &["git", "grep", "--cached", "--threads=4", "-c", "7"]);
-    assert!(grep.stderr.contains("level serial"), "{}", grep.stderr);
+    let grep = record_and_replay(&sandbox, "serial", &["git", "grep", "--cached", "--threads=4", "-c", "7"]);
+    assert_eq!(grep.stdout.lines().count(), 50, "{}", grep.stderr);
     let script = "git ls-files -s | cut -d' ' -f2 | git pack-objects -q --stdout > all.pack
         relive record git index-pack --threads=4 all.pack";
     let indexed = run(&sandbox, script);
-    assert!(indexed.stderr.contains("level sync"), "{}", indexed.stderr);
+    assert_eq!(run(&sandbox, "relive replay").stdout, indexed.stdout);
 }

@@ -29,7 +29,7 @@ fn hunt_record_replay_and_doctor_name_the_restriction() {
     let sandbox = sandbox();
     run(&sandbox, "relive record -o t ./p");
     for (name, cause) in [("execmem", EXECMEM), ("readv", READV), ("writev", "process_vm_writev fails"), ("old", OLD)] {
-        for arguments in ["hunt -n 2 ./p", "record --level serial ./p"] {
+        for arguments in ["hunt -n 2 ./p", "record --require-inputs ./p"] {
             assert_eq!(expect_refusal(&sandbox, name, arguments, cause), "");
         }
         let examined = sandbox.shell(&format!("./restricted {name} \"$RELIVE\" doctor"));
@@ -44,8 +44,8 @@ fn hunt_record_replay_and_doctor_name_the_restriction() {
 #[test]
 fn without_the_translator_only_a_parallel_program_is_recorded() {
     let sandbox = sandbox();
-    assert!(expect_refusal(&sandbox, "readv", "record ./p", READV).ends_with(" calls\n"));
-    run(&sandbox, "./restricted readv \"$RELIVE\" record true; ./restricted readv \"$RELIVE\" replay");
+    assert_eq!(expect_refusal(&sandbox, "readv", "record ./p", READV), "");
+    run(&sandbox, "./restricted readv \"$RELIVE\" record --level sync true; ./restricted readv \"$RELIVE\" replay");
 }
 
 #[test(full)]

@@ -5,7 +5,7 @@ use relive_testing::needs;
 use relive_testing::sandbox::Sandbox;
 
 /// Builds `build/p`, which prints what a library and a plugin return, and records it through a symbolic link.
-fn record_with_libraries() -> Sandbox {
+fn record_with_libraries(flags: &str) -> Sandbox {
     let sandbox = Sandbox::new();
     let script = r#"mkdir -p build/lib build/first; cd build
         printf 'int answer = 42;\nint get(void) {\n return answer;\n}' > get.c
@@ -14,8 +14,8 @@ fn record_with_libraries() -> Sandbox {
             int (*other)(void) = dlsym(dlopen("plugin.so", RTLD_NOW), "get");
             printf("%%d %%d %%d\\n", get(), other(), other == get); }' > p.c
         gcc -g p.c -o p -Llib -lget -Wl,-rpath,'$ORIGIN/first:$ORIGIN/lib'
-        ln -s build/p ../link; relive record -o ../t ../link"#;
-    assert_eq!(run(&sandbox, script).stdout, "42 42 0\n");
+        ln -s build/p ../link; relive record $flags -o ../t ../link"#;
+    assert_eq!(run(&sandbox, &format!("flags='{flags}'; {script}")).stdout, "42 42 0\n");
     sandbox
 }
 
@@ -24,26 +24,28 @@ const REPLACE: &str = "rm build/p; sed s/42/43/ build/get.c | gcc -shared -fPIC 
 
 #[test(full)]
 fn a_trace_replays_and_packs_after_its_files_were_replaced_or_removed() {
-    let sandbox = record_with_libraries();
-    assert_eq!(run(&sandbox, "relive replay t").stderr, "");
-    for change in [REPLACE, "rm -r build link"] {
-        run(&sandbox, change);
-        let replayed = run(&sandbox, "relive replay t");
-        assert_eq!(replayed.stdout, "42 42 0\n");
-        assert!(replayed.stderr.contains("and 1 more have changed since the recording"), "{}", replayed.stderr);
-        let packed = run(&sandbox, "rm -f t.relive; relive pack -o t.relive t >&2; relive replay t.relive");
-        assert_eq!(packed.stdout, "42 42 0\n");
+    for (flags, changed) in [("", "changed since the recording"), ("--level sync", "and 1 more have changed since")] {
+        let sandbox = record_with_libraries(flags);
+        assert_eq!(run(&sandbox, "relive replay t").stderr, "");
+        for change in [REPLACE, "rm -r build link"] {
+            run(&sandbox, change);
+            let replayed = run(&sandbox, "relive replay t");
+            assert_eq!(replayed.stdout, "42 42 0\n");
+            assert!(replayed.stderr.contains(changed), "{}", replayed.stderr);
+            let packed = run(&sandbox, "rm -f t.relive; relive pack -o t.relive t >&2; relive replay t.relive");
+            assert_eq!(packed.stdout, "42 42 0\n");
+        }
     }
 }
 
 #[test(full)]
 fn gdb_shows_the_variables_of_the_saved_files() {
     needs::GDB.require();
-    let sandbox = record_with_libraries();
-    run(&sandbox, REPLACE);
     let commands = ["break main", "run", "break get.c:get", "continue", "print answer * seven"];
     let commands = commands.map(|command| format!("--gdb-command '{command}'")).join(" ");
-    for flags in ["", "--ptrace"] {
+    for (level, flags) in [("", ""), ("--level sync", "--ptrace")] {
+        let sandbox = record_with_libraries(level);
+        run(&sandbox, REPLACE);
         let shown = run(&sandbox, &format!("relive replay t --gdb {flags} --gdb-batch {commands}")).stdout;
         assert!(shown.contains("get () at get.c:3") && shown.contains("$1 = 294"), "{flags}: {shown}");
     }
@@ -66,7 +68,7 @@ fn a_serial_trace_is_analysed_without_its_libc_and_its_working_directory() {
 fn another_loader_cache_changes_nothing_even_without_a_copy() {
     needs::NAMESPACES.require();
     let sandbox = Sandbox::new();
-    let recorded = run(&sandbox, "relive record -q -o t date +%N").stdout;
+    let recorded = run(&sandbox, "relive record --level=sync -q -o t date +%N").stdout;
     run(&sandbox, "{ cat /etc/ld.so.cache; head -c 20000 /dev/zero; } > larger");
     let script = r#"rm -f t.relive; unshare -Urm sh -ec 'mount --bind larger /etc/ld.so.cache
         "$RELIVE" replay t; "$RELIVE" pack -o t.relive t >&2'; relive replay t.relive"#;

@@ -127,7 +127,7 @@ fn an_analysis_that_a_timeout_cuts_short_is_not_complete() {
 #[test(full)]
 fn the_search_for_the_cause_of_a_divergence_ends() {
     let sandbox = sandbox_with("dense_races.c", "-O1");
-    run(&sandbox, "relive record ./p");
+    run(&sandbox, "relive record --level=sync ./p");
     let replayed = sandbox.relive(["replay"]);
     assert_eq!(replayed.status, Some(125));
     assert!(replayed.stderr.contains("relive record --level serial"), "{}", replayed.stderr);

@@ -1,6 +1,6 @@
 //! Reverse execution.
 
-use super::{HUNT, PARALLEL, SERIAL, SYSCALL, connect, debug, expect, recorded};
+use super::{HUNT, PARALLEL, PRELOADED, SERIAL, SYSCALL, connect, debug, expect, recorded};
 use relive_testing::repetitions;
 use relive_testing::sandbox::Sandbox;
 
@@ -26,7 +26,7 @@ fn a_watchpoint_undoes_a_system_call_and_then_reaches_the_start() {
 
 #[test(full)]
 fn lines_and_calls_can_be_undone() {
-    let sandbox = recorded("debugger/locked.c", SERIAL);
+    let sandbox = recorded("debugger/locked.c", PRELOADED);
     let commands = ["tbreak 13", "run", "print total", "reverse-next", "print total", "reverse-step", "reverse-finish"];
     let [_, _, after, line, before, call, caller] = debug(&sandbox, commands);
     assert!(after.ends_with(" = 1\n") || after.ends_with(" = 2\n"), "{after}");
@@ -40,7 +40,7 @@ fn lines_and_calls_can_be_undone() {
 fn a_deadlock_shows_where_each_thread_waits() {
     let sandbox = recorded("hunt/transfer.c", HUNT);
     let [end, threads, _, _, back] =
-        debug(&sandbox, ["run", "info threads", "break transfer.c:29", "thread 2", "reverse-continue"]);
+        debug(&sandbox, ["run", "thread apply all bt", "break transfer.c:29", "thread 2", "reverse-continue"]);
     expect(&end, &["the program deadlocked"]);
     assert_eq!(threads.matches("transfer.c:30").count(), 2, "{threads}");
     expect(&back, &["hit Breakpoint 1, execute ("]);

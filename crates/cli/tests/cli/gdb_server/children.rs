@@ -1,6 +1,6 @@
 //! Catchpoints for the children of the debugged process.
 
-use super::{SYNC, SYSCALL, debug_with, expect, recorded};
+use super::{PARALLEL, SYSCALL, debug_with, expect, recorded};
 
 fn catches_each_child(recorder: &str, flags: &str) {
     let sandbox = recorded("debugger/children.c", &format!("{recorder} > out"));
@@ -39,7 +39,7 @@ fn catches_each_child(recorder: &str, flags: &str) {
 
 #[test(full)]
 fn forks_are_caught_in_both_directions() {
-    catches_each_child(SYNC, "--process 0");
+    catches_each_child(PARALLEL, "--process 0");
 }
 
 #[test(full)]

@@ -42,7 +42,7 @@ fn a_core_file_has_vector_registers_the_signal_and_protected_pages() {
         "script",
         "p lanes\np $_siginfo._sifields._sigfault.si_addr == vault\np/x $fctrl\np vault\np shared_vault",
     );
-    for level in ["auto", "syscall"] {
+    for level in ["serial", "sync"] {
         site.run(&format!("rm -rf t; relive record --level {level} -o t ./p")).expect_code(139);
         let shown = site.run(&format!("{} -q -batch -x script 2>&1", core(&site, level))).text();
         for part in ["$1 = {1, 2, 3, 4}", "$2 = 1", "$3 = 0x37f", "\"private\"", "\"shared\""] {

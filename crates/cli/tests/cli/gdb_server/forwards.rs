@@ -1,6 +1,6 @@
 //! Breakpoints, steps and watchpoints in the usual direction, and what gdb sees of the process.
 
-use super::{PARALLEL, SERIAL, SERVE, connect, debug, debug_with, expect, recorded};
+use super::{PARALLEL, PRELOADED, SERIAL, SERVE, connect, debug, debug_with, expect, recorded};
 use relive_testing::needs;
 use relive_testing::sandbox::Sandbox;
 
@@ -20,7 +20,7 @@ fn gdb_sees_no_symbol_and_no_frame_of_relive() {
 
 #[test(full)]
 fn a_step_passes_over_an_intercepted_call() {
-    for recorder in [PARALLEL, SERIAL] {
+    for recorder in [PARALLEL, PRELOADED] {
         let sandbox = recorded("debugger/locked.c", recorder);
         let [_, _, lock, _, _, print, end] =
             debug(&sandbox, ["tbreak add", "run", "step", "tbreak locked.c:32", "continue", "step", "continue"]);
@@ -156,7 +156,7 @@ fn an_early_exit_with_the_recorded_status_is_a_divergence() {
 
 #[test(full)]
 fn a_core_file_has_the_threads_and_the_memory() {
-    let sandbox = recorded("debugger/owners.c", SERIAL);
+    let sandbox = recorded("debugger/owners.c", PRELOADED);
     let [.., saved] = debug(&sandbox, ["tbreak milestone", "run", "gcore saved"]);
     expect(&saved, &["Saved corefile"]);
     let read =

@@ -1,6 +1,6 @@
 //! Choosing a process of a tree, and going backwards in it.
 
-use super::{PARALLEL, SERIAL, SYNC, debug, debug_with, expect, recorded};
+use super::{PARALLEL, SERIAL, debug, debug_with, expect, recorded};
 use relive_testing::needs;
 use relive_testing::sandbox::Sandbox;
 
@@ -16,7 +16,7 @@ fn expect_checkpoints(list: &str, least: u32) {
 fn the_failed_child_of_a_runner_is_named_listed_and_debugged() {
     let sandbox = recorded("debugger/long_run.c", "$RELIVE record -q -o trace sh -c './program 2 \"a b\"; exit $?'");
     let said = sandbox.shell("$RELIVE replay trace --gdb --gdb-batch --gdb-command run").stderr;
-    expect(&said, &["the failure began in process", "--process failed", "gdb uses ptrace here"]);
+    expect(&said, &["the failure began in process", "--process failed"]);
     expect(&sandbox.relive(["ps", "trace"]).stdout, &["exit 139", "SIGSEGV (failed)", "  ./program 2 'a b'"]);
     for (flag, start) in [("--process failed", "run"), ("--process program", "continue")] {
         let [_, _, write] = debug_with(&sandbox, flag, [start, "watch rounds", "reverse-continue"]);
@@ -162,7 +162,7 @@ fn java_has_checkpoints() {
 
 #[test(full)]
 fn a_vfork_child_does_not_wait_for_the_threads_that_gdb_has_stopped() {
-    for recorder in [SYNC, "$RELIVE record -q --order-only -o trace ./program"] {
+    for recorder in [PARALLEL, "$RELIVE record -q --order-only -o trace ./program"] {
         let sandbox = recorded("debugger/vforks.c", &format!("{recorder} && $RELIVE replay trace"));
         let [ran] = debug_with(&sandbox, "--ptrace", ["run"]);
         expect(&ran, &["24 children succeeded", "exited normally"]);

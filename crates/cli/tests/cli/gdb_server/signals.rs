@@ -1,6 +1,6 @@
 //! Stops before the program's signal handlers.
 
-use super::{SERIAL, SYNC, SYSCALL, debug, expect, recorded};
+use super::{PARALLEL, SERIAL, SYSCALL, debug, expect, recorded};
 use relive_testing::needs;
 use relive_testing::sandbox::Sandbox;
 
@@ -46,7 +46,7 @@ fn stops_in_both_directions(recorder: &str) {
 
 #[test(full)]
 fn a_handled_signal_stops_a_parallel_recording() {
-    stops_in_both_directions(SYNC);
+    stops_in_both_directions(PARALLEL);
 }
 
 #[test(full)]
@@ -76,7 +76,7 @@ fn handle_decides_which_signals_stop() {
 
 #[test(full)]
 fn a_signal_that_interrupts_a_wait_is_shown_at_the_programs_call() {
-    let sandbox = recorded("debugger/woken.c", SYNC);
+    let sandbox = recorded("debugger/woken.c", PARALLEL);
     let [_, _, stack, call, end] = debug(&sandbox, ["handle SIGALRM stop", "run", "bt", "print twice(21)", "continue"]);
     expect(&stack, &["in main ()"]);
     assert!(!stack.contains("?? ()"), "{stack}");

@@ -1,12 +1,12 @@
 //! Stops in intercepted functions, in the unwinder, at system calls and under conditions.
 
-use super::{HUNT, PARALLEL, SERIAL, SYNC, debug, debug_with, expect, recorded};
+use super::{HUNT, PARALLEL, PRELOADED, SERIAL, debug, debug_with, expect, recorded};
 
 const PENDING: &str = "set breakpoint pending on";
 
 #[test(full)]
 fn a_breakpoint_on_an_intercepted_function_is_hit_once_for_each_call_in_both_directions() {
-    for recorder in [PARALLEL, SERIAL] {
+    for recorder in [PARALLEL, PRELOADED] {
         let sandbox = recorded("debugger/locked.c", recorder);
         let [_, _, first, stack, _, _, _, count, _, _, last, caller] = debug(
             &sandbox,
@@ -60,12 +60,12 @@ fn no_hit_is_lost_when_threads_switch_during_the_step_over_a_breakpoint() {
 
 #[test(full)]
 fn a_program_that_was_killed_in_an_endless_loop_stops_there_and_goes_back() {
-    for recorder in [SYNC, SERIAL] {
+    for (recorder, ending) in [(PARALLEL, "the recording ends here"), (SERIAL, "received signal SIGTERM")] {
         let killed =
             format!("{{ {recorder} > out & until [ -s out ]; do sleep 0.02; done; sleep 0.3; kill $!; wait; }}");
         let sandbox = recorded("debugger/endless.c", &killed);
         let [end, threads, _, back] = debug(&sandbox, ["run", "info threads", "watch rounds", "reverse-continue"]);
-        expect(&end, &["the recording ends here"]);
+        expect(&end, &[ending]);
         expect(&threads, &["count (unused"]);
         expect(&back, &["Old value", "rounds++"]);
     }

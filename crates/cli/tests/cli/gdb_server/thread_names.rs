@@ -1,6 +1,6 @@
 //! The names of threads.
 
-use super::{SERIAL, SYNC, SYSCALL, debug, debug_with, expect, recorded};
+use super::{PARALLEL, SERIAL, SYSCALL, debug, debug_with, expect, recorded};
 
 fn has_the_names_of_each_moment(recorder: &str) {
     let sandbox = recorded("debugger/named.c", recorder);
@@ -37,13 +37,13 @@ fn threads_have_their_names() {
 
 #[test(full)]
 fn threads_have_their_names_at_the_other_levels() {
-    has_the_names_of_each_moment(SYNC);
+    has_the_names_of_each_moment(PARALLEL);
     has_the_names_of_each_moment(SYSCALL);
 }
 
 #[test(full)]
 fn threads_have_their_names_under_ptrace() {
-    let sandbox = recorded("debugger/named.c", SYNC);
+    let sandbox = recorded("debugger/named.c", PARALLEL);
     let [_, _, threads] = debug_with(&sandbox, "--ptrace", ["break named.c:8", "run", "info threads"]);
     expect(&threads, &[r#""a name that is ""#, r#""worker""#, r#""<&"$#*}"#, r#""inherited""#]);
 }

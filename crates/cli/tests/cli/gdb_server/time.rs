@@ -1,11 +1,11 @@
 //! Checkpoints, and the commands about time and locks.
 
-use super::{HUNT, PARALLEL, SERIAL, SYNC, debug, debug_with, expect, recorded};
+use super::{HUNT, PARALLEL, PRELOADED, SERIAL, debug, debug_with, expect, recorded};
 use relive_testing::sandbox::Sandbox;
 
 #[test(full)]
 fn goto_reaches_an_event_a_name_and_both_ends() {
-    for recorder in [PARALLEL, SERIAL] {
+    for recorder in [PARALLEL, PRELOADED] {
         let sandbox = recorded("debugger/locked.c", recorder);
         let commands = [
             "tbreak main",
@@ -56,7 +56,7 @@ const PASS: &str = "handle SIGUSR1 noprint";
 
 #[test(full)]
 fn catch_up_runs_another_thread_until_it_needs_this_one() {
-    let sandbox = recorded("debugger/owners.c", SYNC);
+    let sandbox = recorded("debugger/owners.c", PARALLEL);
     let commands = [PASS, "tbreak 20", "run", "catch-up", "thread apply 1 bt 1", "locks", "continue"];
     let [_, _, _, own, other, locks, end] = debug(&sandbox, commands);
     expect(&own, &["20\t    while (sem_wait(&go)"]);
@@ -69,7 +69,7 @@ fn catch_up_runs_another_thread_until_it_needs_this_one() {
 /// A call takes a checkpoint, and the replay goes on in a copy of it.
 #[test(full)]
 fn restored_threads_keep_their_mutexes_and_get_their_signals() {
-    for recorder in [SYNC, SERIAL] {
+    for recorder in [PARALLEL, PRELOADED] {
         let sandbox = recorded("debugger/owners.c", recorder);
         let owner = "print recursive.__data.__owner";
         let commands =

@@ -9,12 +9,10 @@ use relive_testing::site::{Site, messages};
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Treated {
     Recorded,
-    /// `--keep-failed` runs it unrecorded, but `hunt` records it.
-    LeakCheck,
     Refused,
 }
 
-use Treated::{LeakCheck, Recorded, Refused};
+use Treated::{Recorded, Refused};
 
 /// A name, the compiler, its options, and what becomes of the program.
 type Build = (&'static str, &'static str, &'static str, Treated);
@@ -25,17 +23,17 @@ const BUILDS: &[Build] = &[
     ("lto", "gcc", "-O2 -flto", Recorded),
     ("split_dwarf", "gcc", "-gsplit-dwarf", Recorded),
     ("coverage", "gcc", "--coverage", Recorded),
-    ("address", "gcc", "-fsanitize=address -DLEAKS", LeakCheck),
-    ("address_static", "gcc", "-fsanitize=address -static-libasan -s -DLEAKS", LeakCheck),
+    ("address", "gcc", "-fsanitize=address -DLEAKS", Recorded),
+    ("address_static", "gcc", "-fsanitize=address -static-libasan -s -DLEAKS", Recorded),
     ("address_without_leaks", "gcc", "-fsanitize=address -DOVERFLOWS", Recorded),
-    ("leak", "gcc", "-fsanitize=leak -DLEAKS", LeakCheck),
+    ("leak", "gcc", "-fsanitize=leak -DLEAKS", Recorded),
     ("thread", "gcc", "-fsanitize=thread -DRACES", Refused),
     ("thread_static", "gcc", "-fsanitize=thread -static-libtsan -DRACES", Refused),
     ("undefined", "gcc", "-fsanitize=undefined -fno-sanitize-recover -DUNDEFINED", Recorded),
     ("coverage", "clang", "-fprofile-instr-generate -fcoverage-mapping", Recorded),
-    ("address", "clang", "-fsanitize=address -DLEAKS", LeakCheck),
+    ("address", "clang", "-fsanitize=address -DLEAKS", Recorded),
     ("address_without_leaks", "clang", "-fsanitize=address -DOVERFLOWS", Recorded),
-    ("leak", "clang", "-fsanitize=leak -DLEAKS", LeakCheck),
+    ("leak", "clang", "-fsanitize=leak -DLEAKS", Recorded),
     ("thread", "clang", "-fsanitize=thread -DRACES", Refused),
     ("memory", "clang", "-fsanitize=memory -DUNINITIALISED", Refused),
     ("undefined", "clang", "-fsanitize=undefined -fno-sanitize-recover -DUNDEFINED", Recorded),
@@ -136,7 +134,7 @@ fn check_direct_start(site: &Site, treated: Treated, status: i32, said: &[&str])
         (Recorded, [line]) if status != 0 && line.starts_with("kept the trace") => {
             site.run("relive replay").expect_code(status);
         }
-        (LeakCheck | Refused, [line]) if line.starts_with("the test runs unrecorded: ") => {}
+        (Refused, [line]) if line.starts_with("the test runs unrecorded: ") => {}
         _ => panic!("a test with the status {status} has the lines {said:?}"),
     }
 }

@@ -15,7 +15,7 @@ fn passes_on(size: &str, site: &Site, script: &str) -> String {
 
 #[test(full)]
 fn large_inputs_leave_space_for_the_test() {
-    for level in ["auto", "syscall"] {
+    for level in ["serial", "sync"] {
         let test = "dd if=/dev/urandom of=/dev/null bs=64K count=1024 status=none && fallocate -l 32M result";
         let said = passes_on("48m", &Site::new(), &format!("{KEEP} --level {level} -- sh -c '{test}'"));
         assert!(said.contains("no space left for the trace"), "{said}");

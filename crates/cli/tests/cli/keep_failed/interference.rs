@@ -23,7 +23,7 @@ fn a_failure_after_a_refused_call_names_that_call() {
 #[test]
 fn a_program_that_needs_io_uring_is_told_however_it_ends() {
     let site = with_refused_calls();
-    for level in ["auto", "syscall"] {
+    for level in ["serial", "sync"] {
         for (end, status) in [("exit", 1), ("complain", 1), ("crash", 128 + 11)] {
             let kept = site.run(&format!("{KEEP} --level {level} ./calls ring {end}; exit $?")).expect_code(status);
             expect_message(&kept, &["its call of io_uring_setup can't be recorded"]);
@@ -42,7 +42,7 @@ fn expect_no_blame(site: &Site, options: &str, passes: &str, fails: &str) {
 #[test]
 fn a_probe_gets_neither_a_line_nor_the_blame() {
     let site = with_refused_calls();
-    for level in ["auto", "serial", "syscall"] {
+    for level in ["serial", "sync", "preloaded"] {
         expect_no_blame(&site, &format!("--level {level}"), "./calls probe pass", "./calls probe fail");
     }
 }
@@ -68,7 +68,7 @@ fn a_failure_under_a_limit_that_the_test_has_set_is_not_blamed_on_it() {
 fn a_test_that_forbids_itself_to_write_files_is_not_killed_for_its_trace() {
     let site = Site::new();
     site.run("gcc -o no_files \"$GUESTS\"/verdicts/no_files.c").expect_code(0);
-    for level in ["auto", "syscall"] {
+    for level in ["serial", "sync"] {
         let ended = site.run(&format!("{KEEP} --level {level} ./no_files </dev/zero")).expect_code(0);
         expect_message(&ended, &["ulimit -f"]);
     }
@@ -90,7 +90,7 @@ fn a_program_that_does_without_a_refused_call_has_its_own_failures() {
 #[test]
 fn a_test_sees_neither_the_descriptors_of_its_trace_nor_a_warning() {
     let site = with_refused_calls();
-    for level in ["auto", "serial", "syscall"] {
+    for level in ["serial", "sync", "preloaded"] {
         site.run(&format!("{KEEP} --level {level} ./calls descriptors")).expect_code(0);
     }
     let ended = site.run(&format!("{KEEP} sh -c 'test -z \"$(./calls ring exit 2>&1)\"'")).expect_code(0);

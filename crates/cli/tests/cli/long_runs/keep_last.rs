@@ -102,7 +102,7 @@ fn a_failed_snapshot_does_not_harm_the_program() {
 fn what_cannot_be_combined_is_refused_at_the_start() {
     let site = Site::new();
     for flag in
-        ["--redact-env HOME", "--order-only", "--level sync", "--level serial", "--chaos", "--learn", "--max-size 1M"]
+        ["--redact-env HOME", "--order-only", "--level sync", "--parallel", "--chaos", "--learn", "--max-size 1M"]
     {
         let name = flag.split(' ').next().unwrap();
         let refused =

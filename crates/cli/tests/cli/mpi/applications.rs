@@ -12,8 +12,8 @@ fn sorted_lines(site: &Site, command: &str) -> Vec<String> {
 
 fn windows_replay_in_a_self_contained_trace(mpi: Mpi) {
     let site = mpi.site_with("mpi/windows.c");
-    for level in ["auto", "serial"].into_iter().cycle().take(repetitions(1, 20)) {
-        let record = format!("rm -rf T; relive record --level {level} -o T -- $MPIRUN -n 3 ./guest");
+    for flags in ["", "--messages"].into_iter().cycle().take(repetitions(1, 20)) {
+        let record = format!("rm -rf T; relive record {flags} -o T -- $MPIRUN -n 3 ./guest");
         let recorded = sorted_lines(&site, &record);
         assert_eq!(recorded.len(), 3);
         assert_eq!(sorted_lines(&site, "relive replay T"), recorded);

@@ -34,7 +34,7 @@ fn memory_figures_and_uninitialised_bytes_replay(mpi: Mpi) {
 fn a_collector_does_not_scan_the_library(mpi: Mpi) {
     needs::LIBGC.require();
     let said = replays(&mpi.site_with("mpi/collector.c -lgc"), "-n 2 ./guest");
-    assert!(said[0].starts_with("level serial, because guest has threads and a garbage collector"), "{said:?}");
+    assert!(said.len() == 1, "{said:?}");
 }
 
 fn a_context_switch_inside_the_list_of_modules_replays(mpi: Mpi) {
@@ -58,7 +58,7 @@ for_both!(
 );
 
 #[test(full)]
-fn python_replays_beside_new_files_and_is_serial_only_with_threads() {
+fn python_replays_beside_new_files_with_threads_and_without() {
     needs::MPI4PY.require();
     let site = Mpi::Open.site();
     let program = "from mpi4py import MPI\nimport ctypes, sys, threading\ntotal = MPI.COMM_WORLD.allreduce(1)\n\
@@ -67,7 +67,7 @@ fn python_replays_beside_new_files_and_is_serial_only_with_threads() {
     site.write("sum.py", program);
     assert_eq!(replays(&site, "--bind-to none -n 2 /usr/bin/python3 sum.py").len(), 1);
     let said = replays(&site, "-n 2 /usr/bin/python3 sum.py threads");
-    assert!(said[0].starts_with("level serial, because python3"), "{said:?}");
+    assert!(said.len() == 1, "{said:?}");
 }
 
 #[test(full)]
@@ -83,7 +83,7 @@ fn the_program_shares_neither_a_plug_in_nor_its_streams_with_the_library() {
 }
 
 #[test(full)]
-fn the_threads_of_openblas_stay_parallel_with_one_warning() {
+fn the_threads_of_openblas_take_turns_or_get_one_warning() {
     needs::MPI4PY.require();
     needs::NUMPY.require();
     let site = Mpi::Open.site().with_variable("OPENBLAS_NUM_THREADS", "2");
@@ -91,27 +91,22 @@ fn the_threads_of_openblas_stay_parallel_with_one_warning() {
         "product.py",
         "from mpi4py import MPI\nimport numpy\nif MPI.COMM_WORLD.rank == 0: print(numpy.ones(9).sum())\n",
     );
-    let said = replays(&site, "--bind-to none -n 2 /usr/bin/python3 product.py");
-    assert!(
-        said.len() == 2 && said[0].contains("OpenBLAS run in parallel") && said[0].contains("--level serial"),
-        "{said:?}"
-    );
+    let job = "--bind-to none -n 2 /usr/bin/python3 product.py";
+    assert_eq!(replays(&site, job).len(), 1);
+    let parallel = site.run(&format!("relive record --level sync -o P -- $MPIRUN {job}")).expect_code(0);
+    let said = messages(&parallel);
+    assert!(said.len() == 2 && said[0].contains("OpenBLAS run in parallel"), "{said:?}");
 }
 
 #[test(full)]
-fn threads_with_atomics_stay_parallel_with_one_warning_whose_flag_replays() {
+fn threads_with_atomics_replay_by_default() {
     let site = Mpi::Mpich.site();
     let build = "cp \"$GUESTS\"/mpi/task_counter.c t.c && $MPICC -g -DLOCKED -pthread -o locked t.c \
         && $MPICC -g -pthread -o own t.c && $MPICC -g -DLIBRARY -shared -fPIC -pthread -o libtasks.so t.c \
         && strip -o stripped locked && $MPICC -g -DUSER -o user t.c $PWD/libtasks.so";
     site.run(build).expect_code(0);
-    assert_eq!(replays(&site, "-n 2 ./locked").len(), 1);
-    for program in ["own", "user", "stripped"] {
-        let recorded = site.run(&format!("rm -r T; relive record -o T -- $MPIRUN -n 2 ./{program}")).expect_code(0);
-        let said = messages(&recorded);
-        assert!(said.len() == 2 && said[0].contains("may diverge") && said[0].contains("--level serial"), "{said:?}");
-        let recorded = site.run(&format!("rm -r T; relive record --level serial -o T -- $MPIRUN -n 2 ./{program}"));
-        assert_eq!(site.run("relive replay T").expect_code(0).text(), recorded.expect_code(0).text());
+    for program in ["locked", "own", "user", "stripped"] {
+        assert_eq!(replays(&site, &format!("-n 2 ./{program}")).len(), 1, "{program}");
     }
 }
 
@@ -119,7 +114,7 @@ fn threads_with_atomics_stay_parallel_with_one_warning_whose_flag_replays() {
 fn a_divergence_of_parallel_threads_suggests_to_run_the_job_again() {
     let site = Mpi::Open.site();
     site.run("cp \"$GUESTS\"/mpi/needs_library.c n.c && $MPICC -s -pthread -o guest n.c").expect_code(0);
-    site.run("relive record -o T -- $MPIRUN -n 2 ./guest").expect_code(0);
+    site.run("relive record --level=sync -o T -- $MPIRUN -n 2 ./guest").expect_code(0);
     let diverged = site.run("relive replay T").expect_code(TOOL_FAILED);
     let advice = diverged.stderr.lines().find_map(|line| line.split_once("its files again: ")).expect("advice").1;
     let replayed = site.run(advice).expect_code(0);

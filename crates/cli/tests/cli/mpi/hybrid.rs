@@ -17,7 +17,7 @@ fn site(mpi: Mpi, compiler: &str, optimisation: &str) -> Site {
 }
 
 fn check_constructs(site: &Site) {
-    for kind in ["--order-only", ""].repeat(repetitions(1, RECORDINGS_LONG)) {
+    for kind in ["--order-only", "", "--parallel"].repeat(repetitions(1, RECORDINGS_LONG)) {
         let recorded = site.run(&format!("rm -rf T; relive record {kind} -o T -- $MPIRUN -n 2 ./guest")).expect_code(0);
         // The trace's folder is all that relive names.
         assert_eq!((recorded.text().lines().count(), messages(&recorded).len()), (7, 1), "{}", recorded.stderr);
@@ -28,23 +28,21 @@ fn check_constructs(site: &Site) {
 }
 
 #[test(full)]
-fn a_default_recording_stays_parallel_and_warns_once_without_debug_information() {
+fn a_parallel_recording_warns_once_without_debug_information() {
     let site = site(Mpi::Mpich, "gcc", "-O1 -s");
-    let recorded = site.run("relive record -o T -- $MPIRUN -n 2 ./guest").expect_code(0);
-    expect_message(&recorded, &["OpenMP threads run in parallel", "guest ", "--level serial"]);
+    let recorded = site.run("relive record --parallel -o T -- $MPIRUN -n 2 ./guest").expect_code(0);
+    expect_message(&recorded, &["OpenMP threads run in parallel", "guest ", "by default they take turns"]);
     assert_eq!(messages(&recorded).len(), 2, "{}", recorded.stderr);
     assert_eq!(site.json("cat T/rank-1/manifest.json")["level"], "atomics");
-    let alone = site.run("OMP_NUM_THREADS=1 relive record -o A -- $MPIRUN -n 2 ./guest").expect_code(0);
-    assert_eq!(
-        (messages(&alone).len(), &site.json("cat A/rank-1/manifest.json")["level"]),
-        (1, &serde_json::Value::Null)
-    );
+    let in_turns = site.run("relive record -o A -- $MPIRUN -n 2 ./guest").expect_code(0);
+    assert_eq!(messages(&in_turns).len(), 1, "{}", in_turns.stderr);
+    assert_eq!(site.json("cat A/rank-1/manifest.json")["level"], "serial");
 }
 
 #[test(full)]
 fn openmp_threads_that_diverge_from_the_inputs_replay_on_the_library() {
     let site = Mpi::Open.site_with("mpi/other_branch.c -fopenmp").with_variable("OMP_NUM_THREADS", "2");
-    site.run("relive record -o T -- $MPIRUN -n 1 ./guest").expect_code(0);
+    site.run("relive record --parallel -o T -- $MPIRUN -n 1 ./guest").expect_code(0);
     expect_message(&site.run("relive replay T").expect_code(125), &["relive replay --run-again"]);
     assert_eq!(site.run("relive replay --run-again T").expect_code(0).text(), "0 entries\n");
 }
@@ -62,12 +60,12 @@ fn tasks_and_races_replay_at_the_level_that_record_names(mpi: Mpi) {
     let advised = site.run("relive record --order-only -q -o A -- $MPIRUN -n 2 ./guest tasks").expect_code(0);
     expect_message(&advised, &["rank 0 uses OpenMP tasks", "--level atomics", "--level serial"]);
     for _ in 0..repetitions(1, RECORDINGS_LONG) {
-        let recorded = site.run("rm -rf T; relive record -o T -- $MPIRUN -n 2 ./guest tasks");
+        let recorded = site.run("rm -rf T; relive record --parallel -o T -- $MPIRUN -n 2 ./guest tasks");
         for order in ["timestamps", "the derived order"] {
             let replayed = site.run("relive replay T").expect_code(0);
             assert_eq!((replayed.text(), messages(&replayed).len()), (recorded.text(), 0), "by {order}");
         }
-        let recorded = site.run("rm -rf T; relive record --level serial -o T -- $MPIRUN -n 2 ./guest tasks race");
+        let recorded = site.run("rm -rf T; relive record -o T -- $MPIRUN -n 2 ./guest tasks race");
         assert_eq!(site.run("relive replay T").expect_code(0).text(), recorded.expect_code(0).text());
     }
 }
@@ -82,8 +80,7 @@ for_both!(
 fn a_self_contained_rank_with_openmp_is_serial_and_runs_backwards() {
     needs::GDB.require();
     let site = site(Mpi::Mpich, "gcc", "-O0");
-    let recorded = site.run("relive record --messages -o T -- $MPIRUN -n 2 ./guest race").expect_code(0);
-    expect_message(&recorded, &["level serial, because guest uses OpenMP"]);
+    site.run("relive record --messages -o T -- $MPIRUN -n 2 ./guest race").expect_code(0);
     let commands = "--gdb-command 'break report' --gdb-command run --gdb-command 'watch unguarded' \
         --gdb-command reverse-continue";
     let text = site.run(&format!("relive replay --rank 1 --gdb --gdb-batch {commands} T")).text();

@@ -64,7 +64,7 @@ fn what_the_serial_level_cannot_do_is_refused() {
     for (command, cause) in [
         ("replay --one-at-a-time order", "--one-at-a-time needs recorded inputs"),
         ("record --chaos --level sync ./program", "--chaos needs the serial level"),
-        ("record --level serial --learn ./program", "--learn and --learnt are for --level atomics"),
+        ("record --level serial --learn ./program", "--learn and --learnt are for --parallel"),
     ] {
         let refused = shell(&sandbox, &format!("$RELIVE {command}"));
         assert_eq!((refused.status, &*refused.stdout), (Some(125), ""), "{command}");

@@ -62,7 +62,7 @@ fn a_crash_for_lack_of_a_stack_is_explained() {
 #[test(full)]
 fn forbidding_the_time_stamp_counter_is_refused() {
     let site = built("unusual_calls");
-    for level in ["auto", "syscall"] {
+    for level in ["serial", "sync"] {
         let recorded = check(&site, &format!("--level {level} ./p counter"), 0, "-1 1\n");
         expect_message(&recorded, &["PR_TSC_SIGSEGV", "EINVAL", "--order-only"]);
     }

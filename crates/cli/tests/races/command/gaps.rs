@@ -54,7 +54,7 @@ int main(int count, char **words) {
 fn no_racy_run_is_called_clean() {
     let sandbox = Sandbox::new();
     sandbox.build_with("denied", DENIED, &["-fno-builtin", "-lm"]);
-    for level in ["auto", "serial", "syscall"] {
+    for level in ["serial", "preloaded", "sync"] {
         let analyse = |case| sandbox.relive(["races", "-q", "--live", "--level", level, "--", "./denied", case]);
         for (case, data) in [("log", "counter"), ("localtime", "localtime"), ("modf", "whole"), ("late", "counter")] {
             let found = analyse(case);

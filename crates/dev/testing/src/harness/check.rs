@@ -42,6 +42,8 @@ pub enum Mode {
     Serial,
     /// The same at `--level syscall`.
     Syscall,
+    /// The same through the preloaded library, as an MPI rank is.
+    Preloaded,
     /// The same with `--chaos`.
     Chaos,
     /// Recorded in parallel with its inputs, then replayed with `--one-at-a-time`.
@@ -61,6 +63,7 @@ impl Mode {
         Mode::Dbi,
         Mode::Serial,
         Mode::Syscall,
+        Mode::Preloaded,
         Mode::Chaos,
         Mode::Driven,
     ];
@@ -76,7 +79,7 @@ impl Mode {
             Mode::Driven => guest.environment && guest.replay == Promise::Same,
             // `--chaos` ends a deadlock before the harness can.
             Mode::Chaos if guest.name == "deadlock" => false,
-            Mode::Serial | Mode::Syscall | Mode::Chaos => {
+            Mode::Serial | Mode::Syscall | Mode::Preloaded | Mode::Chaos => {
                 guest.environment || guest.atomics || guest.replay == Promise::MayDiverge
             }
             _ => true,
@@ -96,6 +99,7 @@ impl Mode {
             Mode::Dbi => "dbi",
             Mode::Serial => "serial",
             Mode::Syscall => "syscall",
+            Mode::Preloaded => "preloaded",
             Mode::Chaos => "chaos",
             Mode::Driven => "driven",
         }
@@ -116,7 +120,14 @@ fn argument_lines(guest: &Guest, mode: Mode) -> Vec<&String> {
         Mode::Native | Mode::Record | Mode::Replay => true,
         Mode::Atomics => !guest.plain && !guest.debug_info_only,
         Mode::DebugInfoOnly => !guest.plain,
-        Mode::Gdb | Mode::Environment | Mode::Dbi | Mode::Serial | Mode::Syscall | Mode::Chaos | Mode::Driven => false,
+        Mode::Gdb
+        | Mode::Environment
+        | Mode::Dbi
+        | Mode::Serial
+        | Mode::Syscall
+        | Mode::Preloaded
+        | Mode::Chaos
+        | Mode::Driven => false,
     };
     if long() || is_main_mode {
         return guest.args.iter().collect();
@@ -134,6 +145,7 @@ pub(crate) fn settings(guest: &Guest, mode: Mode) -> Settings {
     let flags: &[&str] = match mode {
         Mode::Serial => &["--level=serial"],
         Mode::Syscall => &["--level=syscall"],
+        Mode::Preloaded => &["--level=preloaded"],
         Mode::Chaos => &["--chaos"],
         Mode::Environment | Mode::Dbi | Mode::Driven if guest.environment => &["--level=sync"],
         _ => &[],
@@ -170,7 +182,9 @@ pub fn check(guest: &Guest, mode: Mode) -> Result<(), String> {
             Mode::Atomics => case.replays_after_learn(),
             Mode::DebugInfoOnly => (0..runs()).try_for_each(|_| case.replays_with_atomics()),
             Mode::Dbi => case.translated(),
-            Mode::Serial | Mode::Syscall | Mode::Chaos => (0..runs()).try_for_each(|_| case.replays_exactly()),
+            Mode::Serial | Mode::Syscall | Mode::Preloaded | Mode::Chaos => {
+                (0..runs()).try_for_each(|_| case.replays_exactly())
+            }
             Mode::Driven => case.replays_driven(),
             // Run gdb before and after a replay has derived an order.
             Mode::Gdb => case.record().and_then(|recording| {

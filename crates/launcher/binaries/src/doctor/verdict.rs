@@ -71,9 +71,8 @@ pub(super) fn verdicts_for(
 
 /// Says what becomes of a sanitizer's leak check.
 pub(super) fn of_leak_check() -> Verdict {
-    let text = "its sanitizer's leak check can't be recorded: `record` and `hunt` turn it off, and --keep-failed runs the \
-                test unrecorded unless LSAN_OPTIONS=detect_leaks=0 is set";
-    Verdict { level: Level::Warning, about: "leak-check", text: text.to_owned() }
+    let text = "its sanitizer's leak check runs in a default recording, but not with --parallel or in an MPI rank";
+    Verdict { level: Level::Note, about: "leak-check", text: text.to_owned() }
 }
 
 /// Says whether the threads can be recorded in parallel.

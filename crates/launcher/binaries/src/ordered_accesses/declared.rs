@@ -134,19 +134,6 @@ impl Declared {
         incomplete(loaded.iter().map(|(path, atomics)| (path.as_path(), atomics)))
     }
 
-    /// One of `files` whose atomic accesses could not all be found. This is quicker than finding them, and fetches nothing.
-    pub fn first_incomplete(&self, files: &[PathBuf]) -> Option<Incomplete> {
-        if let Some(path) = files.iter().find(|path| file::is_users_and_stripped(path)) {
-            return Some(Incomplete { path: path.clone(), gap: Gap::DebugInformation });
-        }
-        files.iter().filter(|path| !file::is_glibc(path)).find_map(|path| {
-            let is_valid = |gap: &Option<Gap>| !may_be_closed(gap.as_ref(), path);
-            let find = || Some(File::open(path, &fs::read(path).ok()?, Fetch::Never)?.gap());
-            let gap = self.cached("gap-", path, is_valid, find).unwrap_or(Some(Gap::DebugInformation))?;
-            Some(Incomplete { path: path.clone(), gap })
-        })
-    }
-
     fn in_loaded_file(&self, path: PathBuf) -> Option<FileAtomics> {
         let found = self.in_file(&path)?;
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);

@@ -156,15 +156,6 @@ impl Hunt<'_> {
             && !self.budget.time_left().is_zero()
     }
 
-    /// Fails if the program does not pass natively, although all runs have passed without their leak check.
-    pub(super) fn check_leaks(&mut self) -> Result<(), Stop> {
-        if self.summary.lacks_leak_check && self.native_runs.is_empty() {
-            self.run_natively()?;
-        }
-        let has_leak = self.summary.lacks_leak_check && !self.summary.native_failures.is_empty();
-        if has_leak { Err(HuntError::FailsWithLeakCheck.into()) } else { Ok(()) }
-    }
-
     /// Returns the failed run, unless relive has caused the failure. `refusal` names a call that relive has refused it.
     pub(super) fn unless_own_doing(&mut self, found: Found, refusal: Option<String>) -> Result<Option<Found>, Stop> {
         // No error may lose the failure. Trials would lack the holds of a recipe, which the report names.

@@ -9,8 +9,9 @@ use cuts::Cuts;
 use relive_control_block::control_block::ControlBlock;
 use relive_store::cutting::CutError;
 use relive_store::ring::{Ring, Stale};
+use relive_trace::control::Control;
 use relive_trace::control::flight::{Obstacle, START_TIME};
-use relive_trace::manifest::SyscallLevel;
+use relive_trace::manifest::{Level, SyscallLevel};
 use saving::Saver;
 pub use saving::create_beside;
 use std::io;
@@ -31,6 +32,8 @@ pub struct FlightOptions {
     pub mark_interval: Duration,
     /// Keep only the end of the run, and at least this much of it.
     pub keep_last: Option<Duration>,
+    /// Whether to report [`Notice::TakesTurns`].
+    pub reports_turns: bool,
     /// Is called on another thread while the program runs.
     pub report: fn(&Notice),
 }
@@ -51,6 +54,8 @@ pub enum Incident {
 /// What the user should hear of while the program runs.
 #[derive(Debug)]
 pub enum Notice {
+    /// Threads that could have kept this many cores busy have taken turns on one for some seconds.
+    TakesTurns(usize),
     /// The ring was saved in this folder, or could not be.
     Saved(Incident, Result<(PathBuf, Option<Stale>), CutError>),
     /// The ring was not saved, because this many earlier traces are beside it.
@@ -76,18 +81,20 @@ pub(super) struct Timer {
 }
 
 impl Timer {
-    /// Starts the thread, unless the recording has no marks.
+    /// Starts the thread, unless the threads of the recording do not take turns.
     pub(super) fn start(shared: &Arc<ControlBlock>, options: &RecordOptions<'_>) -> io::Result<Option<Self>> {
         // A mark is a context switch, and those of an adversarial run depend only on its seed.
-        if options.syscall_level == SyscallLevel::Never || options.chaos.is_some() {
+        if options.level != Level::Serial || options.chaos.is_some() {
             return Ok(None);
         }
-        let FlightOptions { mark_interval, keep_last, report } = options.flight;
+        let FlightOptions { mark_interval, keep_last, mut reports_turns, report } = options.flight;
+        // A snapshot cannot hold a process that runs untranslated.
+        let has_marks = matches!(options.syscall_level, SyscallLevel::IfNeeded | SyscallLevel::Always);
         let interval = keep_last.map_or(mark_interval, |keep| mark_interval.min(keep / 4));
         let ring = Ring::of(options.folder);
         let mut keeper = keep_last
             .map(|keep| (Cuts::new(ring.clone(), keep, report), Saver::new(ring, options.runtime.cache(), report)));
-        shared.control().flight.now.store(START_TIME, SeqCst);
+        shared.control().flight.now.store(if has_marks { START_TIME } else { 0 }, SeqCst);
         shared.control().flight.has_cuts.store(keeper.is_some().into(), SeqCst);
         let shared = Arc::clone(shared);
         let (stop, stopped) = channel();
@@ -101,7 +108,13 @@ impl Timer {
                     saver.poll(control, now);
                     cuts.advance(control, now);
                 }
-                control.flight.now.store(now, SeqCst);
+                if has_marks {
+                    control.flight.now.store(now, SeqCst);
+                }
+                if reports_turns && let Some(cores) = lost_cores(control) {
+                    reports_turns = false;
+                    report(&Notice::TakesTurns(cores));
+                }
             }
             let Some((mut cuts, saver)) = keeper else { return };
             cuts.take_reports(control);
@@ -113,6 +126,16 @@ impl Timer {
         };
         Ok(Some(Self { stop, thread: Some(thread::Builder::new().name("relive-marks".to_owned()).spawn(body)?) }))
     }
+}
+
+/// The number of cores that the threads could have kept busy, once they have taken turns for long.
+fn lost_cores(control: &Control) -> Option<usize> {
+    const LONG: Duration = Duration::from_secs(3);
+    if Duration::from_nanos(control.scheduler.crowded_ns.load(SeqCst)) < LONG {
+        return None;
+    }
+    let cores = thread::available_parallelism().ok()?.get().min(control.scheduler.crowd.load(SeqCst) as usize);
+    (cores > 1).then_some(cores)
 }
 
 impl Drop for Timer {

@@ -107,7 +107,10 @@ fn set_text(rank: &Rank, text: &str) {
 /// The warning for when the rank's first OpenMP team runs. It is empty if all atomic accesses are ordered.
 fn doubt_about_openmp(options: &RecordOptions<'_>, manifest: &Manifest, declared: Option<&Declared>) -> String {
     const CONSEQUENCE: &str = "the OpenMP threads run in parallel, so their replay may diverge";
-    const PROMISE: &str = "--level serial always replays";
+    const PROMISE: &str = "by default they take turns, and always replay";
+    if options.level == Level::Serial {
+        return String::new();
+    }
     let Some(declared) = declared else {
         return format!("{CONSEQUENCE}: this level does not order their atomic accesses; {PROMISE}");
     };

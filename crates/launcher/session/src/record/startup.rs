@@ -10,11 +10,11 @@ use relive_mpi::without_memory_hooks;
 use relive_processes::launch::loading::{NotLoaded, loader_error};
 use relive_processes::launch::supervise::Outcome;
 use relive_processes::launch::{self, Runtime, signals};
-use relive_processes::program::{Program, is_go_program};
+use relive_processes::program::Program;
 use relive_processes::restrictions::{self, Restricted};
 use relive_store::data_file::{self, Series};
 use relive_store::printed::Printed;
-use relive_trace::manifest::{Level, SyscallLevel};
+use relive_trace::manifest::Level;
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
@@ -39,7 +39,7 @@ pub(super) fn variables(options: &RecordOptions<'_>, is_rank: bool) -> Option<Ve
 /// does not see `free`. glibc would skip the blocks of a thread's cache.
 fn poisoning(options: &RecordOptions<'_>) -> Option<(&'static str, OsString)> {
     const NAME: &str = "GLIBC_TUNABLES";
-    let is_at_syscall_level = options.syscall_level == SyscallLevel::Always || options.program.is_static();
+    let is_at_syscall_level = options.syscall_level.is_for_all() || options.program.is_static();
     if !is_at_syscall_level || !options.chaos?.poisons() {
         return None;
     }
@@ -56,15 +56,7 @@ pub(super) fn check_machine(options: &RecordOptions<'_>) -> Result<(), Restricte
         return Ok(());
     }
     restrictions::check_patching().map_err(|cause| Restricted { path: program.path.clone(), cause })?;
-    let needs_syscall_level = program.lacks_glibc().is_some() || is_go_program(&program.executable);
-    // A test must not fail for a restriction, and cannot run twice.
-    let may_need_serial = options.keeps_only_failure && options.chooses_level;
-    check_level(program, if needs_syscall_level || may_need_serial { Level::Serial } else { options.level })
-}
-
-/// Checks that `level` works on this machine. With `--level auto` it is known only after the run.
-pub(super) fn check_level(program: &Program, level: Level) -> Result<(), Restricted> {
-    if level != Level::Serial {
+    if options.level != Level::Serial {
         return Ok(());
     }
     restrictions::check_translator().map_err(|cause| Restricted { path: program.path.clone(), cause })

@@ -5,6 +5,7 @@ use crate::record::flight::MARK_INTERVAL;
 use relive_processes::private_folder;
 use relive_store::cutting::{self, CutError};
 use relive_store::process_tree;
+use relive_trace::manifest::SyscallLevel;
 use relive_trace::recording::{End, Recording};
 use relive_trace::schedule::Entry;
 use std::collections::BTreeSet;
@@ -25,8 +26,10 @@ pub enum TrimError {
     /// The new trace could not be made.
     #[error(transparent)]
     Cut(#[from] CutError),
-    /// This process has relive's own state in its memory.
-    #[error("process {0} was not recorded at the syscall level; record with --level syscall, or with --keep-last")]
+    /// This process has relive's own state in its memory, or has run untranslated.
+    #[error(
+        "process {0} was not translated from its first instruction; record with --level syscall, or with --keep-last"
+    )]
     OtherLevel(u32),
     /// The trace does not say when anything happened.
     #[error("it was recorded with --chaos or by an earlier version, and has no times; record again")]
@@ -92,6 +95,9 @@ impl Replayer {
             .find(|it| !recording.is_at_syscall_level(it.index) && (it.index == 0 || has_run(it.main_thread)))
         {
             return Err(TrimError::OtherLevel(other.index));
+        }
+        if recording.manifest.syscall_level == SyscallLevel::UntranslatedFirst {
+            return Err(TrimError::OtherLevel(0));
         }
         let all = times(recording, 0..recording.thread_count());
         if recording.manifest.quirks().lacks_marks || all.is_empty() && recording.manifest.chaos.is_some() {

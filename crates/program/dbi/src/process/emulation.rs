@@ -8,6 +8,7 @@ pub(crate) mod interrupts;
 pub(crate) mod trap_flag;
 pub(crate) mod untranslated;
 
+use crate::cache::{Cache, Memory};
 use crate::context_switch::{self, kernel_boundary};
 use crate::engine::{Arrival, Engine};
 use crate::error::Error;
@@ -160,6 +161,13 @@ pub trait Emulator: Sync {
     /// Discards the translations of the instruction at `ip`, because the tool now has other code for it.
     fn retranslate(&self, ip: u64);
 
+    /// Discards the translations of `range`, whose bytes the kernel has changed.
+    fn code_changed(&self, range: &Range<u64>);
+
+    /// Replaces the cache by an empty one in the memory that `new` returns, which may unmap the old one's. The process
+    /// must have one thread, and the code must keep its address.
+    unsafe fn move_cache(&self, new: &dyn Fn() -> Option<Memory>) -> Result<(), Error>;
+
     /// Makes the [protected](crate::Protector) pages in `range` writable again. Returns whether there were any.
     fn open_protected(&self, range: &Range<u64>) -> bool;
 
@@ -261,6 +269,23 @@ impl<H: Host, T: Tool> Emulator for Engine<H, T> {
 
     fn retranslate(&self, ip: u64) {
         self.flush(&(ip..ip.saturating_add(1)));
+    }
+
+    fn code_changed(&self, range: &Range<u64>) {
+        self.flush(range);
+    }
+
+    unsafe fn move_cache(&self, new: &dyn Fn() -> Option<Memory>) -> Result<(), Error> {
+        self.end_protection();
+        let mut cache = self.cache.lock();
+        let emptied = cache.emptied + 1;
+        // SAFETY: the only thread is in a method of the kernel, and looks its code up afresh. The host vouches for the memory.
+        *cache = unsafe { Cache::new(new().ok_or(Error::Memory)?, &self.host, &self.tool)? };
+        cache.emptied = emptied;
+        assert_eq!(cache.stubs.resume, self.resume(), "the stubs of a cache that moves stay where they are");
+        drop(cache);
+        self.load_mappings();
+        Ok(())
     }
 
     fn open_protected(&self, range: &Range<u64>) -> bool {

@@ -100,9 +100,7 @@ pub(crate) fn prepare(frame: &mut Frame, start: usize, attributes: Object, real:
     preinit_before_threads();
     real::look_up_all();
     steering().before_thread(frame.pc);
-    let creation = lifecycle::before_create(frame.pc);
-    steering().level_is_chosen();
-    match creation {
+    match lifecycle::before_create(frame.pc) {
         Creation::Unknown => {}
         Creation::Fails(error) => {
             frame.result = error as usize;

@@ -46,7 +46,7 @@ fn bypasses_pthreads(file: &[u8]) -> bool {
 
 /// Whether a program at the syscall level runs untranslated until it needs the scheduler.
 pub(crate) fn starts_untranslated() -> bool {
-    files::has_flag(flag::SYSCALL) && files::has_flag(flag::AUTO)
+    files::has_flag(flag::UNTRANSLATED)
 }
 
 /// `head` is the start of the file `program`. `loader` is its dynamic loader, if it has one.

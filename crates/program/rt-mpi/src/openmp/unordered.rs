@@ -64,7 +64,7 @@ pub(crate) fn atomics_of(path: &[u8], reason: u32) {
     if role() == Role::RecordOrder && is_wanted {
         let path = path.strip_suffix(b"\0").unwrap_or(path);
         let name = String::from_utf8_lossy(path.rsplit(|&byte| byte == b'/').next().unwrap_or(path));
-        let line = format!("{name} {why}, so {what} is not ordered; {remedy}record with --level serial");
+        let line = format!("{name} {why}, so {what} is not ordered; {remedy}leave out --order-only");
         DOUBT.lock().get_or_insert(line);
         HAS_DOUBT.store(true, Relaxed);
     }
@@ -84,23 +84,11 @@ fn say_doubt() {
     line.inspect(|line| say_once_for_job(line));
 }
 
-/// Called when `OpenBLAS` creates a thread in a default recording. Its threads wait for each other on plain variables.
+/// Called when `OpenBLAS` creates a thread in a parallel recording. Its threads wait for each other on plain variables.
 pub(crate) fn openblas_starts() {
     if !control::has_flag(flag::QUIET) {
         say_once_for_job(
-            "the threads of OpenBLAS run in parallel, so their replay may diverge; --level serial always replays",
-        );
-    }
-}
-
-/// Called before the program creates any thread, once the launcher has looked at its code.
-pub(crate) fn own_threads_start() {
-    let is_doubted =
-        role() == Role::RecordContained && control::control_block().rank.doubts_threads.swap(0, Relaxed) != 0;
-    if is_doubted && !control::has_flag(flag::QUIET) {
-        say_once_for_job(
-            "the threads of a rank run in parallel, so their replay may diverge: their code has atomics or \
-             volatile variables, or no debug information; --level serial always replays",
+            "the threads of OpenBLAS run in parallel, so their replay may diverge; by default they take turns, and always replay",
         );
     }
 }

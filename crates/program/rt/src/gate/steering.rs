@@ -49,9 +49,6 @@ pub trait Steering: Sync {
     /// The program is about to create a thread, by a call that returns to `pc`.
     fn before_thread(&self, _pc: usize) {}
 
-    /// The same, once the level of the process has been chosen.
-    fn level_is_chosen(&self) {}
-
     /// Chooses the index of a new thread in a recording.
     fn index_of_child(&self, _parent: u32, _child_number: u32) -> Option<u32> {
         None

@@ -284,7 +284,7 @@ fn is_goal(events: u64) -> bool {
 }
 
 /// Called for each mapping of code from a file.
-pub(super) fn note_code(range: &Range<usize>) {
+pub(crate) fn note_code(range: &Range<usize>) {
     NEW_CODE[0].store(range.start as u64, Relaxed);
     NEW_CODE[1].store(range.end as u64, Relaxed);
 }

@@ -117,6 +117,11 @@ pub(crate) fn let_others_run(microseconds: u64) -> bool {
     is_syscall_level()
 }
 
+/// While `is_kept`, a recorded thread is not preempted, because it has stopped the others.
+pub(crate) fn keep_run(thread: &Thread, is_kept: bool) {
+    recording::keep_run(thread, is_kept);
+}
+
 /// Logs that the recorded thread gets a signal before the instruction at `ip`.
 pub(crate) fn log_signal(thread: &Thread, ip: u64, number: i32) {
     log::append(thread, Entry::Signal(position(thread), ip, number as u8));

@@ -42,7 +42,7 @@ pub fn install(auxiliary: *const [usize; 2]) {
     if control::has_gdb_server() {
         debugger::install(auxiliary.addr());
     }
-    if control::has_environment() && control::has_flag(flag::SERIAL | flag::AUTO | flag::DRIVEN) {
+    if control::has_environment() && control::has_flag(flag::SERIAL | flag::DRIVEN) {
         dbi::set_scheduler(&(&Hooks as &dyn Scheduler));
     }
 }

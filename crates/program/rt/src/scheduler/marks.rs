@@ -77,16 +77,10 @@ pub(super) fn run_ends(thread: &Thread) {
     }
 }
 
-/// Called when a recorded process begins to count ticks, `nanoseconds` after its start. A debugger has counted from there.
-pub(crate) fn count_untranslated(nanoseconds: u64) {
-    const TICKS_PER_NANOSECOND_MAX: u64 = 16;
-    count(nanoseconds * TICKS_PER_NANOSECOND_MAX);
-}
-
-/// Whether the launcher has published a new time. A snapshot cannot hold a process that runs untranslated.
+/// Whether the launcher has published a new time.
 #[inline]
 pub(super) fn is_due() -> bool {
-    SEEN.load(Relaxed) < flight().now.load(Relaxed) && !upcalls::untranslated::is_allowed()
+    SEEN.load(Relaxed) < flight().now.load(Relaxed)
 }
 
 /// Called before a recorded run begins.

@@ -2,6 +2,7 @@
 //!
 //! Except for the requests, everything here runs natively in a hook of the translator.
 
+mod crowding;
 mod deciding;
 mod polling;
 mod requests;
@@ -82,7 +83,8 @@ pub(super) struct State {
     is_alone: Cell<bool>,
     /// Its next stop is a point.
     is_at_point: Cell<bool>,
-    /// It is in code that a replay does not run in the same way, such as one of libc's own signal handlers.
+    /// It is in code that a replay does not run in the same way, such as one of libc's own signal handlers. At the syscall
+    /// level: it has stopped the other threads.
     is_unrepeatable: Cell<bool>,
     /// The number of ticks when such a handler started.
     handler_start: Cell<Option<u64>>,
@@ -359,6 +361,10 @@ pub(super) fn allow_preemption(thread: &Thread) {
     thread.serial.recording.handler_start.set(None);
 }
 
+pub(super) fn keep_run(thread: &Thread, is_kept: bool) {
+    thread.serial.recording.is_unrepeatable.set(is_kept);
+}
+
 /// Acts on a decision of the policy. `entry` says where the thread is.
 pub(super) fn switch(thread: &Thread, decision: Decision, entry: Entry) {
     let own = queue::member(thread.serial.recording.member.get());
@@ -384,6 +390,10 @@ pub(super) fn switch(thread: &Thread, decision: Decision, entry: Entry) {
 pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace {
     let ip = context.ip;
     let state = &thread.serial.recording;
+    if state.is_unrepeatable.get() && level::is_syscall_level() && !has_arrived_signal() {
+        start_slice(thread);
+        return Pace::Run;
+    }
     if state.search.get().is_none() {
         state.charge(TICKS_PER_POINT);
     }
@@ -425,6 +435,9 @@ pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace
         if is_scripted || !is_spinning {
             script::preempts(thread, ip, None);
             policy::preempts(state.member.get());
+        }
+        if !is_spinning && state.slice.get().is_over(thread.serial.progress().ticks()) && !policy::is_chaotic() {
+            crowding::slice_ends(thread);
         }
         let run = state.last_run.get();
         switch(thread, decision, Entry::Preempt(position(thread), ip));

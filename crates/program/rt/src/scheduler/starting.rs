@@ -17,16 +17,15 @@ use crate::upcalls::{self, Action};
 use core::ffi::CStr;
 use core::ops::RangeInclusive;
 use core::sync::atomic::AtomicBool;
-use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed};
+use core::sync::atomic::Ordering::{Acquire, Relaxed};
 use relive_dbi::Progress;
 use relive_sys::linux::constants::{MAP_ANONYMOUS, PROT_EXEC, PROT_WRITE, SIG_IGN};
+use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::{ALARM, MMAP, MPROTECT, PKEY_MPROTECT, SETITIMER, SHMAT, TIMER_SETTIME};
-use relive_sys::linux::{procfs, syscall};
-use relive_trace::control::scheduler::answer;
-use relive_trace::control::{flag, mode};
+use relive_trace::control::flag;
 use relive_trace::schedule::{Entry, FIRST_INSTRUCTION, Wake};
 
-/// How often a process that waits for the launcher or for a killed process checks on it.
+/// How often a process that waits for a killed process checks on it.
 const POLL_MS: u32 = 20;
 
 static HAS_HAD_THREADS: AtomicBool = AtomicBool::new(false);
@@ -40,7 +39,7 @@ pub(crate) fn has_had_threads() -> bool {
 
 /// Called before the creation event of a thread.
 pub(crate) fn before_thread(thread: &Thread) {
-    consider(thread, || control::has_flag(flag::SERIAL) || launcher_wants_serial(answer::FIRST_THREAD));
+    consider(thread);
     let is_first = !HAS_HAD_THREADS.swap(true, Relaxed);
     if is_first && control::has_flag(flag::DRIVEN) && !thread.serial.is_on() && translate() {
         driven::set_driven(true);
@@ -49,10 +48,10 @@ pub(crate) fn before_thread(thread: &Thread) {
     }
 }
 
-/// Called before `MPI_Init`, unless the level is chosen at the program's own first thread. The library may create threads
+/// Called before `MPI_Init` if the library's threads are to take turns too. The library may create threads
 /// there, so this is the last trigger that can count.
 pub fn before_library_threads(thread: &Thread) {
-    consider(thread, || control::has_flag(flag::SERIAL) || launcher_wants_serial(answer::FIRST_THREAD));
+    consider(thread);
     HAS_LIBRARY_THREADS.store(true, Relaxed);
 }
 
@@ -79,7 +78,7 @@ pub fn image_starts<'a>(arguments: impl Iterator<Item = &'a CStr>) {
     }
     // Other processes may have run between the event of `execve` and the call. If this image's timestamps were lower
     // than theirs, a replay would make them wait for an image that starts only after their runs.
-    if control::has_environment() && control::has_flag(flag::SERIAL | flag::AUTO) {
+    if control::has_environment() && control::has_flag(flag::SERIAL) {
         let thread = crate::state::thread::current();
         match control::mode() {
             Mode::Record => thread.join_clock(control::control_block().scheduler.shared.clock.load(Relaxed)),
@@ -114,7 +113,7 @@ pub(crate) const fn arms_timer(number: usize) -> bool {
 /// Called after each system call of the program that does not take the fast path.
 #[inline]
 pub(crate) fn after_syscall(thread: &Thread, number: usize, arguments: &[usize; 6], result: isize) {
-    if result < 0 || !control::has_flag(flag::SERIAL | flag::AUTO) || thread.vfork.is_running() {
+    if result < 0 || !control::has_flag(flag::SERIAL) || thread.vfork.is_running() {
         return;
     }
     let [_, _, protection, flags, ..] = *arguments;
@@ -127,25 +126,14 @@ pub(crate) fn after_syscall(thread: &Thread, number: usize, arguments: &[usize; 
         _ => false,
     };
     if is_trigger {
-        let is_first = thread.serial.triggers.get() == 0;
-        let is_chosen = || {
-            if shared_mappings::has_shared_memory() {
-                launcher_wants_serial(answer::SHARED_MEMORY)
-            } else {
-                is_first && launcher_wants_serial(if arms_timer(number) { answer::TIMER } else { answer::NO_THREAD })
-            }
-        };
-        consider(thread, || control::has_flag(flag::SERIAL) || is_chosen());
+        consider(thread);
         share_if_needed(thread);
     }
 }
 
-/// Counts a trigger. The process comes under the scheduler if `is_wanted` says so, or if it did in the recording.
-fn consider(thread: &Thread, is_wanted: impl FnOnce() -> bool) {
-    if thread.serial.progress.get().is_some()
-        || !control::has_flag(flag::SERIAL | flag::AUTO)
-        || !control::has_environment()
-    {
+/// Counts a trigger. A replayed process comes under the scheduler at the one at which it did in the recording.
+fn consider(thread: &Thread) {
+    if thread.serial.progress.get().is_some() || !control::has_flag(flag::SERIAL) || !control::has_environment() {
         return;
     }
     thread.serial.triggers.set(thread.serial.triggers.get() + 1);
@@ -154,7 +142,7 @@ fn consider(thread: &Thread, is_wanted: impl FnOnce() -> bool) {
         thread.serial.replaying.starts_at(trigger)
     } else {
         // Threads that already run natively cannot be brought into the translator.
-        !HAS_HAD_THREADS.load(Relaxed) && !HAS_LIBRARY_THREADS.load(Relaxed) && is_wanted()
+        !HAS_HAD_THREADS.load(Relaxed) && !HAS_LIBRARY_THREADS.load(Relaxed)
     };
     if starts && translate() {
         begin(thread, Some(trigger), false);
@@ -294,27 +282,4 @@ pub(crate) fn note_action(signal: u32, handler: usize) {
     if handler > SIG_IGN && !NOT_AWAITED.iter().any(|signals| signals.contains(&signal)) {
         queue::MAY_BE_SIGNALLED.store(true, Relaxed);
     }
-}
-
-/// At `--level auto`, asks the launcher whether this process needs the serial level.
-fn launcher_wants_serial(kind: u32) -> bool {
-    let control = control::control_block();
-    let (question, asked) = (&control.scheduler.question, control::outer_pid() << answer::BITS | kind);
-    let is_abandoned = |seen: u32| {
-        let has_timed_out = syscall::futex_wait(question, seen, Some(POLL_MS)) != 0;
-        has_timed_out && (control.mode.load(Acquire) != mode::RECORD || control::has_lost_launcher())
-    };
-    while let Err(other) = question.compare_exchange(0, asked, AcqRel, Acquire) {
-        if is_abandoned(other) {
-            return false;
-        }
-        if procfs::has_ended(other >> answer::BITS) {
-            let _ = question.compare_exchange(other, 0, AcqRel, Relaxed);
-        }
-    }
-    control::notify_launcher();
-    while question.load(Acquire) == asked && !is_abandoned(asked) {}
-    let is_serial = question.swap(0, AcqRel) == asked ^ kind | answer::SERIAL;
-    syscall::futex_wake(question, i32::MAX as u32);
-    is_serial
 }

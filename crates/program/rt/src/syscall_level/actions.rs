@@ -15,8 +15,8 @@ use relive_dbi::FAULT_SIGNALS;
 use relive_sys::linux::action;
 use relive_sys::linux::constants::neg_errno::{EINVAL, ENOMEM, EPERM};
 use relive_sys::linux::constants::{
-    SA_ONSTACK, SA_RESTART, SIG_BLOCK, SIG_DFL, SIG_IGN, SIG_SETMASK, SIG_UNBLOCK, SIGCHLD, SIGKILL, SIGSEGV, SIGSTOP, SIGURG,
-    SIGWINCH,
+    SA_ONSTACK, SA_RESTART, SIG_BLOCK, SIG_DFL, SIG_IGN, SIG_SETMASK, SIG_UNBLOCK, SIGCHLD, SIGKILL, SIGSEGV, SIGSTOP,
+    SIGURG, SIGWINCH,
 };
 use relive_sys::linux::signal::inherited::Inherited;
 use relive_sys::linux::signal::{self, Info, bit, numbers};

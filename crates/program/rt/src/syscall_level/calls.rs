@@ -11,23 +11,25 @@ use crate::gate::kernel_clock;
 use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::gate::replay::syscalls as replayed;
 use crate::scheduler::{self, direct};
-use crate::state::{control, log, shared_mappings, thread};
+use crate::state::{control, log, shared_mappings, thread, vfork_child};
 use crate::tools::dbi;
 use relive_dbi::{Context, RESTART, SyscallAction};
 use relive_sys::linux::constants::neg_errno::{EINTR, EINVAL, ENOSYS, EPERM};
 use relive_sys::linux::constants::{ARCH_GET_FS, ARCH_GET_GS, ARCH_SET_FS, ARCH_SET_GS, PR_GET_TID_ADDRESS, SIGKILL};
 use relive_sys::linux::syscall::number::{
     ARCH_PRCTL, BRK, CLONE, CLONE3, EXECVE, EXECVEAT, EXIT, EXIT_GROUP, FORK, FUTEX, GET_ROBUST_LIST, GETPID, GETTID,
-    MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, PRCTL, RSEQ, RT_SIGACTION, RT_SIGPROCMASK, RT_SIGRETURN,
-    SCHED_YIELD, SET_ROBUST_LIST, SET_TID_ADDRESS, SHMAT, SIGALTSTACK, TGKILL, TKILL, VFORK,
+    MMAP, MPROTECT, MREMAP, MUNMAP, PKEY_MPROTECT, PRCTL, PRLIMIT64, RSEQ, RT_SIGACTION, RT_SIGPROCMASK, RT_SIGRETURN,
+    SCHED_YIELD, SET_ROBUST_LIST, SET_TID_ADDRESS, SETRLIMIT, SHMAT, SIGALTSTACK, TGKILL, TKILL, VFORK,
 };
 use relive_sys::linux::syscall_dispatch::plain_call;
+use relive_sys::linux::tight_limit::TightLimit;
 use relive_syscall_table::SignalMask;
 use relive_trace::interference::Kind;
 
 pub(super) const SYSCALL_BYTES: u64 = 2;
 /// The addresses of a program lie below this one.
 const ADDRESS_END: usize = 1 << 47;
+const RLIMIT_AS: usize = 9;
 const ROBUST_HEAD_BYTES: usize = 24;
 
 /// Leaves the registers as the `syscall` instruction does.
@@ -107,7 +109,10 @@ fn emulate(task: &Task, context: &mut Context, number: usize, arguments: &[usize
             futex::call(task, arguments)
         }
         _ if let Some(result) = crate::environment::seccomp::request(number, arguments) => Ok(result),
+        _ if let Some(outcome) = super::tracing::call(task, number, arguments) => outcome,
         (PRCTL, PR_GET_TID_ADDRESS) => store(second, &state.exit_word.get()),
+        (SETRLIMIT, RLIMIT_AS) => Ok(limit_addresses(task, number, arguments, second)),
+        (PRLIMIT64, 0) if second as u32 as usize == RLIMIT_AS => Ok(limit_addresses(task, number, arguments, third)),
         (GETTID, _) => Ok(tid),
         (GETPID, _) if state.is_process.get() => Ok(tid),
         // The kernel would write to the area at any time. Each libc does without it.
@@ -132,6 +137,15 @@ fn emulate(task: &Task, context: &mut Context, number: usize, arguments: &[usize
         (ARCH_PRCTL, ARCH_SET_GS) => refuse("use the gs register"),
         _ => Ok(pass_on(task, number, arguments)),
     }
+}
+
+/// Makes a call that sets the limit on the address space from `limits`. What the translator has reserved would use that up.
+fn limit_addresses(task: &Task, number: usize, arguments: &[usize; 6], limits: usize) -> isize {
+    if load(limits).is_ok_and(TightLimit::limits_addresses) && Task::live().count() == 1 && !vfork_child::is_child() {
+        // SAFETY: this is the only thread.
+        unsafe { dbi::shrink_cache() }.unwrap_or_else(|why| super::fail(why));
+    }
+    pass_on(task, number, arguments)
 }
 
 pub(super) fn set_thread_pointer(task: &Task, base: usize) -> Outcome {

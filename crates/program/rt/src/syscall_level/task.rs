@@ -8,6 +8,7 @@ use super::cloning::Request;
 use super::crashes::Handler;
 use super::futex::inheritance::Waiting;
 use super::snapshot::restore::SavedThread;
+use super::tracing::Traced;
 use crate::lifecycle::Child;
 use crate::scheduler::direct::{self, Sharer};
 use crate::state::invariant::{self, Invariant};
@@ -100,6 +101,7 @@ pub(super) struct Task {
     pub(super) sharer: Cell<Option<&'static Sharer>>,
     /// Under `--keep-last`, the handler of a crash signal that it runs.
     pub(super) crash_handler: Cell<Option<Handler>>,
+    pub(super) traced: Cell<Traced>,
     next: *mut Task,
 }
 
@@ -134,6 +136,7 @@ impl Task {
                 waiting,
                 sharer,
                 crash_handler: Cell::new(None),
+                traced: Cell::default(),
                 next,
             });
             Some(&*place)
@@ -146,6 +149,7 @@ impl Task {
         self.state.exit_word.set(0);
         self.state.robust_list.set(0);
         self.waiting.set(None);
+        self.traced.take();
     }
 
     pub(super) fn current() -> &'static Self {

@@ -37,21 +37,14 @@ const PATIENCE_NS: u64 = 10_000_000;
 /// Meanwhile the thread looks at the clock after this many ticks.
 const PATIENCE_TICKS: u64 = 1 << 14;
 
+/// Whether no trigger has come yet.
 static IS_ON: AtomicBool = AtomicBool::new(false);
-/// The time at which the image began.
-static STARTED: AtomicU64 = AtomicU64::new(0);
 /// The time at which the signal that has arrived stops waiting, or 0.
 static PATIENCE_ENDS: AtomicU64 = AtomicU64::new(0);
 
 /// Called before the first instruction of an image. The starter has written traps if the session wants this.
 pub(super) fn start(handover: &Handover) {
     IS_ON.store(handover.patched_sites.inspect(|sites| traps::start(sites)).is_some(), Relaxed);
-    STARTED.store(clock::monotonic_ns(), Relaxed);
-}
-
-/// Whether no trigger has come yet.
-pub(crate) fn is_allowed() -> bool {
-    IS_ON.load(Relaxed)
 }
 
 /// Whether positions lie only at the entries and returns. A `vfork` child counts its ticks: if it is killed, a replay does not
@@ -197,7 +190,6 @@ fn end(task: &Task) {
     IS_ON.store(false, Relaxed);
     pace::translate();
     traps::remove();
-    scheduler::marks::count_untranslated(clock::monotonic_ns() - STARTED.load(Relaxed));
     actions::apply_mask(task);
 }
 

@@ -248,6 +248,28 @@ pub(crate) fn open_protected(address: usize, bytes: usize) -> bool {
     emulator.is_some_and(|it| it.open_protected(&(address as u64..address.saturating_add(bytes) as u64)))
 }
 
+/// At the syscall level, discards the translations of bytes that a system call has changed.
+pub(crate) fn code_changed(range: &Range<usize>) {
+    // SAFETY: the pointer is null, or a box that is never freed.
+    let emulator = unsafe { EMULATOR.load(Ordering::Relaxed).as_ref() };
+    emulator.inspect(|it| it.code_changed(&(range.start as u64..range.end as u64)));
+}
+
+/// Gives back most of the addresses that the translator has reserved, unless a tool needs them.
+///
+/// # Safety
+/// The process is at the syscall level, and its only thread is in the runtime.
+///
+/// # Errors
+/// If there is no memory for the smaller cache. The process cannot go on then.
+pub(crate) unsafe fn shrink_cache() -> Result<(), Error> {
+    if PLAIN.load(Ordering::Relaxed).is_null() || !memory::can_shrink() {
+        return Ok(());
+    }
+    // SAFETY: guaranteed by the caller. The engine uses its old memory no more.
+    unsafe { emulator().move_cache(&|| memory::shrink()) }
+}
+
 /// Discards the translations of `range`, unless an observer's tool has made them. Must run natively.
 pub(crate) fn flush(range: &Range<u64>) {
     // SAFETY: the pointer is null, or the engine lives for ever.

@@ -25,9 +25,14 @@ pub enum TightLimit {
 }
 
 impl TightLimit {
+    /// Whether this value of `RLIMIT_AS` is such a limit.
+    pub fn limits_addresses(bytes: u64) -> bool {
+        bytes < MEMORY_BYTES_MIN
+    }
+
     /// The first that the calling process has.
     pub fn current() -> Option<Self> {
-        if address_space_limit() < MEMORY_BYTES_MIN {
+        if Self::limits_addresses(address_space_limit()) {
             Some(Self::AddressSpace)
         } else if data_limit() < MEMORY_BYTES_MIN {
             Some(Self::Data)

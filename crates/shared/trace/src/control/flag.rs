@@ -50,8 +50,8 @@ pub const MPI: u32 = 1 << 26;
 pub const GUIDED: u32 = 1 << 27;
 /// Recording: every process comes under the serial scheduler when it needs it. Replay: some thread has a schedule.
 pub const SERIAL: u32 = 1 << 28;
-/// The launcher decides for each process whether it comes under the serial scheduler.
-pub const AUTO: u32 = 1 << 29;
+/// With [`SYSCALL`]: a process runs untranslated until it needs the scheduler.
+pub const UNTRANSLATED: u32 = 1 << 29;
 /// Replay: the serial scheduler also drives the processes that have no schedule.
 pub const DRIVEN: u32 = 1 << 30;
 /// The race detector takes no edge from an unlock to a lock, and so finds the races that another order might show.

@@ -30,12 +30,6 @@ pub struct Rank {
     pub hold: AtomicU32,
     /// 1 once the process that uses MPI has made, or is inside, its last recorded MPI call.
     pub reached_end: AtomicU32,
-    /// In a recording: 1 once an OpenMP runtime or `OpenBLAS` is about to create a thread.
-    pub starts_pool: AtomicU32,
-    /// In a recording: 1 once the launcher cannot rule out atomics or the like in threads that stay parallel.
-    pub doubts_threads: AtomicU32,
-    /// In a recording: the address to which the program's latest call of `pthread_create` returns.
-    pub thread_creator: AtomicU64,
     /// Bits of [`chaos`].
     pub chaos: AtomicU32,
     /// Futex. In a recording: one of [`hashes`].

@@ -47,9 +47,10 @@ pub struct Scheduler {
     pub inspection: Inspection,
     /// A bit for each process image that the race detector leaves out.
     pub unanalysed: [AtomicU64; 64],
-    /// Futex: at `--level auto`, the id of a process that asks whether to come under the scheduler, or 0. The low bits
-    /// hold the question, and then the launcher's [`answer`].
-    pub question: AtomicU32,
+    /// In a recording: for how many nanoseconds threads have waited for their turns while they could have computed.
+    pub crowded_ns: AtomicU64,
+    /// The most threads of one scheduler that could run at once then.
+    pub crowd: AtomicU32,
     /// The threads under the scheduler (recording).
     pub members: [Member; MEMBERS],
 }
@@ -273,24 +274,6 @@ pub struct Chaos {
 pub fn program_key(path: &[u8]) -> u64 {
     let name = path.iter().rev().take_while(|&&byte| byte != b'/');
     name.fold(0u64, |hash, &byte| hash.wrapping_mul(257).wrapping_add(byte.into())) | 1 << 63
-}
-
-/// The low bits of [`Scheduler::question`].
-pub mod answer {
-    /// The number of these bits.
-    pub const BITS: u32 = 3;
-    /// The question of a process that is about to create its first thread.
-    pub const FIRST_THREAD: u32 = 0;
-    /// The question of a process that has started a timer.
-    pub const TIMER: u32 = 5;
-    /// The question of a process that has another reason, such as generated code.
-    pub const NO_THREAD: u32 = 3;
-    /// The question of a process that has mapped shared, writable memory.
-    pub const SHARED_MEMORY: u32 = 4;
-    /// The process's threads run in parallel.
-    pub const PARALLEL: u32 = 1;
-    /// The process comes under the scheduler.
-    pub const SERIAL: u32 = 2;
 }
 
 const _: () = assert!(size_of::<Member>() == 64);

@@ -19,13 +19,18 @@ pub enum SyscallLevel {
 }
 
 impl SyscallLevel {
+    /// Whether every program runs at the syscall level.
+    pub fn is_for_all(self) -> bool {
+        matches!(self, Self::Always | Self::UntranslatedFirst)
+    }
+
     /// The session's flags for it.
     pub fn flags(self) -> u32 {
         match self {
             Self::Never => 0,
             Self::IfNeeded => flag::SYSCALL_IF_NEEDED,
             Self::Always => flag::SYSCALL | flag::SYSCALL_IF_NEEDED,
-            Self::UntranslatedFirst => flag::SYSCALL | flag::SYSCALL_IF_NEEDED | flag::AUTO,
+            Self::UntranslatedFirst => flag::SYSCALL | flag::SYSCALL_IF_NEEDED | flag::UNTRANSLATED,
         }
     }
 }

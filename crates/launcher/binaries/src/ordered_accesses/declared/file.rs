@@ -66,13 +66,6 @@ pub(super) fn has_debuginfod() -> bool {
     env::var_os("DEBUGINFOD_URLS").is_some_and(|urls| !urls.is_empty())
 }
 
-/// Whether the file lacks debug information for certain, which takes no look at its code.
-pub(super) fn is_users_and_stripped(path: &Path) -> bool {
-    let is_known =
-        [Kind::Glibc, Kind::ThreadLibrary, Kind::LanguageLibrary].iter().any(|kind| kind.includes(name(path)));
-    !is_known && !is_of_distribution(path) && !has_debug_information(path)
-}
-
 /// Asks the client of elfutils for the debug file with this build ID. It keeps a cache of its own.
 fn fetch_debug(build_id: &[u8], fetch: Fetch) -> Option<PathBuf> {
     if fetch == Fetch::Never || !has_debuginfod() {

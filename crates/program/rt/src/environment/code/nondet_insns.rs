@@ -149,8 +149,11 @@ unsafe fn make_jumps(places: &PatchedSites, range: &Range<usize>, file: &File, o
 /// # Safety
 /// No thread may be running the code yet, and calls of this function must not overlap.
 pub(crate) unsafe fn mapped(range: &Range<usize>, fd: u32, offset: usize) {
-    // SAFETY: guaranteed by the caller.
-    let Some(places) = places() else { return unsafe { upcalls::untranslated::traps::mapped(range, fd, offset) } };
+    let Some(places) = places() else {
+        scheduler::note_library(range);
+        // SAFETY: guaranteed by the caller.
+        return unsafe { upcalls::untranslated::traps::mapped(range, fd, offset) };
+    };
     unmapped(range);
     scheduler::note_code(range, syscall::path_of(fd, &mut [0; PATH_MAX]).unwrap_or_default());
     let file = File::open(fd);

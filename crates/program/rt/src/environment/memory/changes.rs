@@ -18,6 +18,7 @@ use crate::state::object_clock::{Internal, internal};
 use crate::state::thread::Thread;
 use crate::state::{control, shared_mappings};
 use crate::stream::writer;
+use crate::tools::dbi;
 use core::ops::Range;
 use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use relive_order::Kind;
@@ -91,6 +92,7 @@ fn wrote(thread: &Thread, number: usize, arguments: &[usize; 6], bytes: usize) -
 /// Records the contents of `range`, up to the end of its file. The caller holds the address-space lock.
 pub(super) fn record_range(thread: &Thread, range: Range<usize>) {
     super::sources::has_changed(&range);
+    dbi::code_changed(&range);
     let end = readable_end(&range);
     for start in (range.start..end).step_by(RECORD_BYTES_MAX) {
         // SAFETY: the range was just found readable, and the lock keeps other threads from unmapping it.
@@ -149,6 +151,7 @@ fn replay_next() {
         if !is_written {
             replayed::address_mismatch(at, -1);
         }
+        dbi::code_changed(&(at..at + length));
         at += length;
     }
     filler.finish(CHANGED.into());

@@ -33,6 +33,7 @@ use crate::state::{control, signal_masks};
 use crate::upcalls;
 use concurrent::ConcurrentSites;
 use core::sync::atomic::{AtomicBool, Ordering};
+pub(crate) use liveness_query::ask_what_is_live;
 use relive_patch::breakpoint::{self, Check, Checked, JUMP_BYTES, MAX_CHECKS, MAX_STUBS, OriginalBytes};
 use relive_sys::abi::tls::thread_pointer;
 use relive_sys::linux::signal::{Context, is_blocked, is_own_code};
@@ -46,7 +47,6 @@ use relive_trace::snapshot::{
 };
 pub(crate) use relocated::{copy_of, original};
 use rep_string::RepString;
-pub(crate) use liveness_query::ask_what_is_live;
 pub(crate) use snapshot::record_snapshot_as;
 pub(super) use snapshot::{is_unreachable, record_snapshot};
 pub(crate) use trap::on_trap;

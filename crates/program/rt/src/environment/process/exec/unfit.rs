@@ -25,9 +25,10 @@ pub(super) fn obstacle(linked: Option<Sanitizer>, environment: usize, scratch: &
         true
     });
     let keeps_verdict = control::has_flag(flag::KEEPS_VERDICT);
+    let loses_leak_check = keeps_verdict && !control::has_flag(flag::SYSCALL);
     match sanitizer {
         Some(sanitizer) if sanitizer.needs_all_addresses() => Some(Obstacle::Sanitizer(sanitizer)),
-        Some(sanitizer) if keeps_verdict && sanitizer.checks_leaks(of_asan, of_lsan) => Some(Obstacle::LeakCheck),
+        Some(sanitizer) if loses_leak_check && sanitizer.checks_leaks(of_asan, of_lsan) => Some(Obstacle::LeakCheck),
         _ if keeps_verdict => TightLimit::current().map(Obstacle::Limit),
         _ => None,
     }
