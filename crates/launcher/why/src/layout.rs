@@ -114,6 +114,10 @@ impl Layout {
         self.stepped_libc.iter().any(|code| code.contains(&address))
     }
 
+    pub(crate) fn is_in_loader(&self, address: u64) -> bool {
+        self.unwinder.module(address).is_some_and(|it| base_name(it.path()).starts_with("ld-linux"))
+    }
+
     /// The mangled names and the addresses of the wanted symbols in the module around `address`.
     pub(crate) fn functions(&self, address: u64, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, u64)> {
         self.unwinder.module(address).map_or_default(|module| symbols(module, is_wanted))

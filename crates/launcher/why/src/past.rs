@@ -110,9 +110,23 @@ impl<'a> Past<'a> {
                 Some(same) if same.at.ip == step.at.ip && same.get(Register::RSP) == step.get(Register::RSP) => {
                     at = same.at;
                 }
+                Some(last) if let Some(entry) = self.start_of_lazy_binding(&last)? => at = entry.at,
                 other => return Ok(other),
             }
         }
+    }
+
+    /// The first step of the dynamic loader's resolver, if `last` is its jump to the function. It leaves the arguments as
+    /// they were, and its thousands of steps would hide the call.
+    fn start_of_lazy_binding(&mut self, last: &Step) -> Result<Option<Step>, EngineError> {
+        /// The linker's stub has pushed two words.
+        const PUSHED_BYTES: u64 = 16;
+        let ends = last.instruction.mnemonic() == Mnemonic::Jmp && last.instruction.op0_register() == Register::R11;
+        let resolver =
+            if ends && self.layout.is_in_loader(last.at.ip) { self.layout.function(last.at.ip) } else { None };
+        let Some(resolver) = resolver else { return Ok(None) };
+        let stack = Some(last.get(Register::RSP) - PUSHED_BYTES);
+        self.last_execution_with(last, Sought { instructions: vec![resolver.start], stack, ..Sought::default() })
     }
 
     /// Goes past the instruction of `step`, which is no branch. Returns `None` if it faults.

@@ -9,6 +9,8 @@ use super::signal;
 use super::stubs::stepped_over;
 use super::tables::Caller;
 use crate::stacks::{RawStack, StackSnapshot};
+use relive_sys::image::address_map::EMULATED_VDSO;
+use relive_sys::linux::constants::PAGE;
 
 /// Maximum number of frames in a stack.
 pub(super) const FRAMES_MAX: usize = 128;
@@ -61,6 +63,9 @@ fn lookup_pc(address: u64, exact: bool) -> u64 {
 fn caller(modules: &Modules, registers: &Registers, exact: bool, memory: Memory<'_>) -> Option<Caller> {
     let own = registers.get(Registers::RIP)?;
     let lookup_pc = lookup_pc(own, exact);
+    if (EMULATED_VDSO..EMULATED_VDSO + PAGE).contains(&(own as usize)) {
+        return leaf(registers, memory);
+    }
     let module = modules.with_code(lookup_pc)?;
     let address = lookup_pc.wrapping_sub(module.raw.bias);
     if let Some(go) = module.go()
