@@ -2,7 +2,7 @@
 
 use super::{SERIAL, SERVE, expect, recorded};
 use relive_testing::sandbox::Sandbox;
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
@@ -38,10 +38,16 @@ fn endless() -> Sandbox {
 #[test]
 fn ctrl_c_halts_a_running_process() {
     let (status, said) = with_client(&endless(), |mut client| {
+        let mut replies = BufReader::new(client.try_clone().unwrap()).split(b'#');
+        let mut next_stop = || String::from_utf8(replies.next().unwrap().unwrap()).unwrap();
         client.write_all(b"$vCont;c#a8\x03").unwrap();
-        let mut reply = [0; 5];
-        client.read_exact(&mut reply).unwrap();
-        assert_eq!(&reply, b"+$T02");
+        let mut stop = next_stop();
+        // Like gdb, go on after a new library.
+        while stop.contains("library") {
+            client.write_all(b"+$vCont;c#a8").unwrap();
+            stop = next_stop();
+        }
+        assert!(stop.contains("+$T02"), "{stop}");
     });
     assert_eq!(status, Some(0), "{said}");
 }

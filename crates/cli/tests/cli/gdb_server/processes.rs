@@ -44,7 +44,7 @@ fn the_trace_of_a_hunt_without_threads_runs_backwards() {
 
 #[test(full)]
 fn a_worker_that_shares_memory_has_checkpoints() {
-    for recorder in [PARALLEL, "$RELIVE record -q -o trace sh -c './program; exit 3'"] {
+    for recorder in [SERIAL, "$RELIVE record -q -o trace sh -c './program; exit 3'"] {
         let sandbox = recorded("first_recording/shared_tickets.c", recorder);
         let rows: Vec<serde_json::Value> =
             serde_json::from_str(&sandbox.relive(["ps", "trace", "--json"]).stdout).unwrap();

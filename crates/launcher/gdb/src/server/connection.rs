@@ -248,6 +248,8 @@ pub(super) fn serve<'a>(socket: &File, served: &mut impl Served<'a>, ending: &En
     let builder = GdbStub::builder(sender).packet_buffer_size(PACKET_BYTES);
     let stub = builder.build().map_err(|error| DebugError::Protocol(error.to_string()))?;
     let mut state = stub.run_state_machine(served.process()).map_err(failure)?;
+    // gdb continues by itself after a new library, so an interrupt that meets such a stop still holds.
+    let (mut is_at_library, mut has_interrupt) = (false, false);
     loop {
         state = match state {
             State::Idle(mut idle) => {
@@ -271,12 +273,13 @@ pub(super) fn serve<'a>(socket: &File, served: &mut impl Served<'a>, ending: &En
             }
             State::Running(mut running) => {
                 running.borrow_conn().flush()?;
-                let stop = served.go(&mut || is_interrupted(&receiver) || ending.is_signalled())?;
-                if ending.is_signalled()
-                    || is_interrupted(&receiver) && next_byte(&mut receiver, ending)? != Some(CTRL_C)
-                {
+                let stop = served.go(&mut || has_interrupt || is_interrupted(&receiver) || ending.is_signalled())?;
+                let has_byte = is_interrupted(&receiver);
+                if ending.is_signalled() || has_byte && next_byte(&mut receiver, ending)? != Some(CTRL_C) {
                     return Ok(());
                 }
+                is_at_library = matches!(stop, MultiThreadStopReason::Library(_));
+                has_interrupt = is_at_library && (has_interrupt || has_byte);
                 running.borrow_conn().pending.extend(take_messages(served.process()));
                 running.borrow_conn().is_lldb = served.process().client.is_lldb;
                 let (stop, event) = served.process().forks.report(stop);
@@ -284,7 +287,10 @@ pub(super) fn serve<'a>(socket: &File, served: &mut impl Served<'a>, ending: &En
                 running.report_stop(served.process(), stop)
             }
             // The process has halted already.
-            State::CtrlCInterrupt(late) => late.interrupt_handled(served.process(), None::<MultiThreadStopReason<u64>>),
+            State::CtrlCInterrupt(late) => {
+                has_interrupt = is_at_library;
+                late.interrupt_handled(served.process(), None::<MultiThreadStopReason<u64>>)
+            }
             State::Disconnected(over) => match over.get_reason() {
                 DisconnectReason::TargetExited(_) | DisconnectReason::TargetTerminated(_) => Ok(over.return_to_idle()),
                 DisconnectReason::Disconnect if served.process().forks.is_child_followed() => {

@@ -192,15 +192,10 @@ impl<'a> Debuggee<'a> {
             self.timeline.undo_changes()?;
             self.refresh()?;
         }
-        let stepper = stepping.map(|thread| {
-            let frames = self.view(thread).and_then(|view| self.memory.as_ref()?.words(view.frames));
-            // As in plain gdb, a step from the stop for a signal enters its handler.
-            let is_at_signal = |stop: Stop| stop.thread == thread && matches!(stop.reason, Reason::Handler(_));
-            let enters_handler = !is_reverse && self.timeline.now.stop().is_some_and(is_at_signal);
-            let frames = if enters_handler { ANY_DEPTH } else { frames.map_or(0, |[frames]| frames) };
-            Stepper { thread, from_clock: 0, frames }
-        });
+        let stepper = stepping.map(|thread| self.stepper(thread, is_reverse));
         self.catch_events(stepping.is_some(), is_reverse);
+        let may_skip_libraries = order.is_some_and(|order| order != Order::Stay) && !self.client.is_lldb;
+        let libraries = may_skip_libraries.then(|| self.libraries());
         let arrival = match order {
             Some(Order::Stay) => self.timeline.now,
             Some(Order::Visit(place)) => self.timeline.visit(place, interrupt)?,
@@ -231,10 +226,24 @@ impl<'a> Debuggee<'a> {
         if let Some(Order::Visit(Place::Moment(at))) = order {
             self.report_miss(at, arrival);
         }
+        if arrival.stop().is_some() && libraries.is_some_and(|known| known != self.libraries()) {
+            // gdb reads the list again and continues, which then shows it this stop.
+            self.order = Some(Order::Stay);
+            return Ok(StopReason::Library(tid_of(self.focus)));
+        }
         if matches!(arrival, Arrival::Start(_)) && self.timeline.lacks_start() {
             self.say("this is the first snapshot; the trace does not have what happened before it");
         }
         Ok(self.reply_at(arrival, order.is_some()))
+    }
+
+    fn stepper(&self, thread: u32, is_reverse: bool) -> Stepper {
+        let frames = self.view(thread).and_then(|view| self.memory.as_ref()?.words(view.frames));
+        // As in plain gdb, a step from the stop for a signal enters its handler.
+        let is_at_signal = |stop: Stop| stop.thread == thread && matches!(stop.reason, Reason::Handler(_));
+        let enters_handler = !is_reverse && self.timeline.now.stop().is_some_and(is_at_signal);
+        let frames = if enters_handler { ANY_DEPTH } else { frames.map_or(0, |[frames]| frames) };
+        Stepper { thread, from_clock: 0, frames }
     }
 
     /// Says so if `goto` has not arrived at the position `wanted`.

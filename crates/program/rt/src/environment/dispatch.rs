@@ -232,7 +232,12 @@ fn report_missing_dispatch() {
 pub(crate) unsafe extern "C" fn on_sigsys(signal: i32, info: *mut Info, context: *mut Context) {
     // SAFETY: the arguments are forwarded unchanged; the result is 0 or the program's handler for this signal.
     unsafe {
-        let handler: usize = runtime_stack::run(handle_sigsys, info.addr(), context.addr(), 0, 0, 0);
+        // After a call by gdb the thread may be on its runtime stack without saying so. A switch would overwrite the frame.
+        let handler: usize = if runtime_stack::is_own(context.addr()) {
+            handle_sigsys(info.addr(), context.addr(), 0, 0, 0)
+        } else {
+            runtime_stack::run(handle_sigsys, info.addr(), context.addr(), 0, 0, 0)
+        };
         if handler != 0 {
             core::mem::transmute::<usize, syscall_dispatch::Handler>(handler)(signal, info, context);
         }
