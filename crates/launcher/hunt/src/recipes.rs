@@ -16,6 +16,7 @@ use file::{Aim, Place};
 pub use file::{Rate, Recipe, RecipeError};
 use holds::Holder;
 use relive_processes::launch::Runtime;
+use relive_processes::program::is_go_program;
 use relive_processes::program_names::{Kind, without_hash};
 use relive_session::replay::{Allow, Replayer};
 use relive_store::failure::failed_process;
@@ -89,6 +90,11 @@ pub(crate) struct Run<'a> {
 impl Run<'_> {
     fn members(self) -> Vec<Member> {
         Recording::open(self.trace).map_or_default(|it| process_tree::members(&it, self.trace))
+    }
+
+    /// Whether `process` runs a Go program.
+    pub(crate) fn is_go(self, process: u32) -> bool {
+        self.members().iter().any(|it| it.index == process && it.program.as_deref().is_some_and(is_go_program))
     }
 
     fn replayer(self, runtime: &Runtime) -> Option<Replayer> {

@@ -8,6 +8,7 @@ use crate::experiments::Stop;
 use crate::experiments::identity::Identity;
 use crate::generators::Planner;
 use crate::generators::findings::Conclusion;
+use crate::recipes::Run;
 use crate::runs::capacity::Capacity;
 use crate::runs::files::RunFiles;
 use crate::runs::job::ending;
@@ -293,7 +294,6 @@ fn may_give_hints(job: &Job) -> bool {
     let trace = job.files.trace();
     let Ok(recording) = Recording::open(&trace) else { return false };
     let binaries = binaries(&trace, &recording);
-    let has_go = binaries.iter().any(|(path, _)| relive_processes::program::is_go_program(path));
-    recording.processes().any(|it| it.threads.len() > 1 && !(has_go && recording.is_at_syscall_level(it.index)))
+    recording.processes().any(|it| it.threads.len() > 1 && !Run { trace: &trace, visits: &[] }.is_go(it.index))
         && binaries.iter().all(|(path, _)| VirtualMachine::language_of(path).is_none())
 }

@@ -6,10 +6,10 @@ use super::{Cause, Explanation, Limits};
 use crate::experiments::minimise::least;
 use crate::experiments::sequential::Evidence;
 use crate::experiments::{Experiment, RUNS_MAX, Stop, Trial, Trials, Verdict};
+use crate::recipes::Run;
 use crate::runs::script::{Given, Reading};
 use fastrand::Rng;
 use relive_session::record::Steering;
-use relive_trace::recording::Recording;
 use relive_trace::script::source;
 use relive_trace::stalls::{Kind, Visit};
 use std::collections::HashMap;
@@ -215,8 +215,8 @@ fn narrow(
 }
 
 /// Go's scheduler acts on the time, and each of its threads has its own generator of random numbers.
-fn may_be_go(trials: &Trials<'_>) -> bool {
-    Recording::open(&trials.found.trace).is_ok_and(|it| it.is_at_syscall_level(trials.found.process))
+fn is_go(trials: &Trials<'_>) -> bool {
+    Run { trace: &trials.found.trace, visits: &[] }.is_go(trials.found.process)
 }
 
 /// Blames `source` if `given`, which has `verdict`, has the other one with the inputs of `other`.
@@ -245,7 +245,7 @@ pub(super) fn by_durations(
 ) -> Result<Option<Explanation>, Stop> {
     let mut real = given.clone();
     let has_times = |it: &&mut Given| it.readings.iter().any(|reading| reading.source != source::RANDOM);
-    let Some(values) = real.given.as_mut().filter(has_times).filter(|_| !may_be_go(trials)) else { return Ok(None) };
+    let Some(values) = real.given.as_mut().filter(has_times).filter(|_| !is_go(trials)) else { return Ok(None) };
     values.sources = vec![source::RANDOM];
     turns(trials, [given, &real], verdict, Source::Durations)
 }
@@ -259,7 +259,7 @@ pub(super) fn overrule(
 ) -> Result<Option<Explanation>, Stop> {
     let mut given = match preemptions {
         0 => base.with_script(&passing.thread_runs),
-        _ if may_be_go(trials) => base.with_script(&[]),
+        _ if is_go(trials) => base.with_script(&[]),
         _ => return Ok(None),
     };
     let mut overruled = by_durations(trials, &given, Verdict::Passes)?;

@@ -249,8 +249,7 @@ impl Calibration<'_> {
     /// Go's scheduler makes other visits in each run, so a stall there becomes a hold at the line of a goroutine.
     fn by_goroutines(&mut self, made: &[Made]) -> Result<Recipe, NoRecipe> {
         let location = made[0].visit.location;
-        let replayer =
-            self.failing.replayer(self.runtime).filter(|it| it.recording().is_at_syscall_level(location.process));
+        let replayer = self.failing.is_go(location.process).then(|| self.failing.replayer(self.runtime)).flatten();
         let scene = replayer.and_then(|it| scene_at(it, &location).ok()).ok_or(NoRecipe::NoPlace)?;
         let length = made.iter().map(Made::stall).sum::<Option<Duration>>().ok_or(NoRecipe::NoPlace)?;
         let lines = lines_of(scene.goroutines.into_iter().rev().map(|(_, frame)| (frame, false)));

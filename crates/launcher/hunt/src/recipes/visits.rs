@@ -6,10 +6,12 @@ use crate::report::call_name;
 use relive_debuginfo::frames::{VirtualMachine, is_system};
 use relive_processes::launch::Runtime;
 use relive_processes::launch::signals::is_asked_to_end;
+use relive_processes::program::{Program, is_go_program};
 use relive_trace::recording::Recording;
 use relive_trace::stalls::{Kind, Location, Visit};
 use relive_why::{scene_at, survey};
 use std::collections::{HashMap, HashSet};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Each visit whose line is looked up costs a replay. The first few are looked up in any case.
@@ -67,14 +69,18 @@ struct Named {
 
 fn name_visits(run: Run<'_>) -> Vec<Named> {
     let Ok(recording) = Recording::open(run.trace) else { return Vec::new() };
-    let programs: HashMap<u32, String> = run.members().iter().map(|it| (it.index, program_of(it))).collect();
+    let members = run.members();
+    let programs: HashMap<u32, String> = members.iter().map(|it| (it.index, program_of(it))).collect();
+    // Go gives the same work to another thread in each run. Stored recipes count so in all programs without glibc.
+    let lacks_glibc = |path: &Path| Program::find_any(&[path.into()]).is_ok_and(|it| it.lacks_glibc().is_some());
+    let as_one_thread =
+        members.iter().filter(|it| it.program.as_deref().is_some_and(|path| is_go_program(path) || lacks_glibc(path)));
+    let as_one_thread: Vec<u32> = as_one_thread.map(|it| it.index).collect();
     let mut counts = HashMap::new();
     let mut named = Vec::new();
     for &visit in run.visits.iter().filter(|visit| visit.kind != Kind::Input) {
         let Some(process) = recording.process(visit.location.process) else { continue };
-        // Go gives the same work to another thread in each run.
-        let thread =
-            if recording.is_at_syscall_level(process.index) { process.main_thread } else { visit.location.thread };
+        let thread = if as_one_thread.contains(&process.index) { process.main_thread } else { visit.location.thread };
         let activity = activity(&visit);
         let count = counts.entry((process.index, thread, activity.clone())).or_insert(0);
         let program = programs.get(&process.index).cloned().unwrap_or_default();
