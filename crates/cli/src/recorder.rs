@@ -80,6 +80,7 @@ pub(crate) fn record_into(
     let environment = records_environment(options, program, level)?;
     // Without the inputs only the order of synchronisation can be recorded.
     let level = if environment { level } else { Level::Sync };
+    let syscall_level = if environment && member.is_none() { syscall_level_of(options) } else { SyscallLevel::Never };
     let runtime = embedded::runtime()?;
     let lists = AccessLists::of(&runtime, options.learnt.as_deref());
     let mut ordered_accesses = match level {
@@ -98,15 +99,8 @@ pub(crate) fn record_into(
             environment,
             is_order_only: options.order_only && !options.leaves_out_inputs,
             level,
-            stops_at_job: options.level == args::Level::Serial
-                && environment
-                && !options.keep_failed
-                && chaos.is_none(),
-            syscall_level: if environment && member.is_none() {
-                syscall_level_of(options)
-            } else {
-                SyscallLevel::Never
-            },
+            stops_at_job: syscall_level == SyscallLevel::UntranslatedFirst && !options.keep_failed && chaos.is_none(),
+            syscall_level,
             cpu: options.cpu,
             chaos: chaos.as_ref(),
             accesses: ordered_accesses,

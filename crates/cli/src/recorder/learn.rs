@@ -91,7 +91,7 @@ fn search(folder: &Path) -> Result<RoundFindings> {
     let settings = Settings::allowing(Allow::default(), true);
     let replayer = Replayer::open(folder, &embedded::runtime()?, settings.allow)?;
     let ordered = OrderedAccesses::from_manifest(&replayer.recording().manifest.accesses);
-    let extras = AnalysisExtras { accesses: true, ordering_first: true, ..AnalysisExtras::default() };
+    let extras = AnalysisExtras { accesses: true, ordering_first: true };
     let options = with_sources(Options::default(), &replayer);
     let analysis = run_detector(replayer, &options, &settings, extras)?;
     match analysis.interrupted {

@@ -51,8 +51,9 @@ fn the_loader_relocates_the_runtime_only_where_the_starter_has_not_placed_it() {
                         puts(entry->d_un.d_val ? "relocated" : "prelinked");
         }"#;
     sandbox.build("program", source);
-    let run =
-        sandbox.shell("$RELIVE record -q ./program && $RELIVE replay && $RELIVE record -q --order-only ./program");
+    let run = sandbox.shell(
+        "$RELIVE record -q --level sync ./program && $RELIVE replay && $RELIVE record -q --order-only ./program",
+    );
     assert_eq!(run.stdout, "prelinked\nprelinked\nrelocated\n", "{}", run.stderr);
 }
 

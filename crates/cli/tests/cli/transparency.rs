@@ -189,7 +189,7 @@ fn a_loop_that_spins_until_two_timers_have_ticked_replays() {
 #[test(full)]
 fn a_divergence_names_a_signal_that_could_not_be_placed() {
     let guest = Guest::build("unplaced_signal");
-    assert_eq!(guest.record(&[], &[]).status, Some(0));
+    assert_eq!(guest.record(&["--level", "sync"], &[]).status, Some(0));
     let replayed = guest.sandbox.relive(["replay", "--verbose"]);
     assert_eq!(replayed.status, Some(DIVERGED), "{}", replayed.stderr);
     let cause = "likely cause: an asynchronous signal interrupted a loop without calls";

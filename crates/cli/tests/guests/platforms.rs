@@ -178,7 +178,9 @@ fn getrandom_works_and_replays() {
 
 #[test]
 fn pthread_gettid_np_replays_the_recorded_id() {
-    let printed = record_and_replay(&program("platforms/libc.c"), &["thread_id"], &with_environment()).ended.text();
+    // Before glibc 2.42 only the preloaded library has that function.
+    let settings = Settings { flags: &["--level=sync"], ..with_environment() };
+    let printed = record_and_replay(&program("platforms/libc.c"), &["thread_id"], &settings).ended.text();
     assert!(printed.starts_with("same as gettid: 1, id "), "{printed}");
 }
 

@@ -267,10 +267,12 @@ fn gdb_stops_at_a_racing_syscall_in_the_right_iteration() {
     let sandbox = Sandbox::new();
     let asks = ROUND.replace("*cell += 1;", "getresuid((uid_t *)cell, (uid_t *)own, (uid_t *)own);");
     sandbox.build("program", &format!("#include <unistd.h>\nint getresuid(uid_t *, uid_t *, uid_t *);\n{asks}"));
-    sandbox.relive(["record", "-q", "--", "./program"]);
-    let debugged = sandbox.relive(["replay", "--gdb", "--gdb-batch", "--at-race", "1", "--gdb-command", "bt full"]);
-    assert_contains(&debugged.stdout, "right after the first access");
-    assert_contains(&debugged.stdout, "round = 57");
+    for (level, side) in [("serial", "before"), ("sync", "after")] {
+        sandbox.relive(["record", "-q", "--level", level, "--", "./program"]);
+        let debugged = sandbox.relive(["replay", "--gdb", "--gdb-batch", "--at-race", "1", "--gdb-command", "bt full"]);
+        assert_contains(&format!("{}{}", debugged.stdout, debugged.stderr), &format!("right {side} the first access"));
+        assert_contains(&debugged.stdout, "round = 57");
+    }
 }
 
 #[test(full)]

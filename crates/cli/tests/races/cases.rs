@@ -45,16 +45,16 @@ pub(crate) fn tests() -> Vec<Test> {
             } else {
                 Tier::Matrix
             };
-            // The guest's volatile variables would make `auto` choose the serial level.
+            // Only a parallel level records code that cannot be translated.
             let default: &[&str] = if case.guest == "untranslated.c" { &["--level=sync"] } else { &[] };
-            // The detector works differently on a serial trace, which not all of these programs get by themselves.
-            let serial = ("serial_cases", Tier::Matrix, &["--level=serial"][..]);
-            let syscall = (
-                "syscall_cases",
+            // The detector works differently on the trace of an MPI rank, and on a stored serial one.
+            let preloaded = (
+                "preloaded_cases",
                 if index == 0 && *count == 1 { Tier::Full } else { Tier::Matrix },
-                &["--level=syscall"][..],
+                &["--level=preloaded"][..],
             );
-            for (module, tier, flags) in [("cases", tier, default), serial, syscall] {
+            let syscall = ("syscall_cases", Tier::Matrix, &["--level=syscall"][..]);
+            for (module, tier, flags) in [("cases", tier, default), preloaded, syscall] {
                 // The serial level refuses code that cannot be translated.
                 if module != "cases" && case.guest == "untranslated.c" {
                     continue;

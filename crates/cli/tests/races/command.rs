@@ -135,7 +135,7 @@ fn detection_is_redone_when_sticky_reads_are_inconclusive() {
     let sandbox = Sandbox::new();
     sandbox.build("often", REPEATED_READS);
     for (recording, again) in [(&["./often"][..], 0), (&["./often", "meanwhile"][..], 1)] {
-        sandbox.relive([&["record", "-q", "--"], recording].concat());
+        sandbox.relive([&["record", "-q", "--level", "sync", "--"], recording].concat());
         let found = sandbox.relive(["races", "--verbose"]);
         assert_eq!((found.status, &*found.stdout), (Some(0), "no data races\n"));
         let retries = found.stderr.matches("first replay again, with accesses that it had skipped").count();
@@ -483,9 +483,8 @@ fn run_dbi_keeps_the_programs_behaviour_or_says_why_it_cannot_translate() {
     let whole = sandbox.relive(["run", "--dbi", "--", "./whole"]);
     assert_eq!((whole.status, &*whole.stdout), (Some(125), ""));
     assert!(whole.stderr.contains("statically linked"), "{}", whole.stderr);
-    // The limit leaves no address space for the code cache and its tables.
+    // The limit leaves address space only for a small code cache.
     let small = sandbox.shell("ulimit -v 1000000; exec \"$RELIVE\" run --dbi -- ./tally");
-    assert_eq!((small.status, &*small.stdout), (Some(0), TALLY_OUTPUT));
-    assert!(small.stderr.starts_with("relive: the process runs natively: "), "{}", small.stderr);
+    assert_eq!((small.status, &*small.stdout, &*small.stderr), (Some(0), TALLY_OUTPUT, ""));
     assert_eq!(sandbox.relive(["run", "--dbi", "--", "./nothing"]).status, Some(127));
 }

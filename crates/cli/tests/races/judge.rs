@@ -42,7 +42,7 @@ fn judge(case: &Case, recording: &Recording, settings: &Settings) -> Result<(), 
     let mut command = relive();
     command.args(["races", "--format", "json"]).arg(recording.trace());
     let ended = run::run(command, &run::Limits { timeout: settings.timeout, stop: None });
-    let is_whole = case.whole_at_syscall_level && settings.flags.contains(&"--level=syscall");
+    let is_whole = case.whole_at_syscall_level && matches!(settings.flags, [] | ["--level=syscall"]);
     let says =
         |verdict| ended.status == Some(UNDECIDED) && ended.text().contains(&format!(r#""verdict": "{verdict}""#));
     let is_incomplete = case.partial && !is_whole && case.pairs.is_empty() && says("incomplete");

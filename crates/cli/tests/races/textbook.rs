@@ -126,12 +126,11 @@ fn a_divergence_leads_to_its_race() {
 }
 
 #[test(full)]
-fn a_live_analysis_records_again_after_a_divergence() {
-    // Without debug information nothing shows that the variable is volatile, so the first recording is parallel.
+fn a_live_analysis_needs_one_recording_of_threads_that_spin() {
     let site = Site::new();
     site.run("gcc -O1 -g1 -pthread \"$GUESTS\"/textbook/spins.c -o p").expect_code(0);
     let ended = site.run("relive races --json --live -- ./p").expect_code(66);
-    assert!(ended.stderr.contains("runs again at the serial level"), "{}", ended.stderr);
+    assert_eq!(ended.stderr.matches("recorded to").count(), 1, "{}", ended.stderr);
     let text = ended.text();
     let report: Value = serde_json::from_str(&text[text.find('{').unwrap()..]).unwrap();
     assert!(report["diverged"].is_null() && report["complete"] == true, "{report}");
@@ -144,7 +143,7 @@ fn a_live_analysis_takes_a_job_and_finds_the_rank() {
     expect(&site, "--live -- $MPIRUN -n 2 ./p", &["hits"]);
     expect(&site, "--rank 0", &[]);
     expect(&site, "--live -- $MPIRUN -n 2 ./p right", &[]);
-    site.run("relive record -q -o T -- $MPIRUN -n 2 ./p").expect_code(0);
+    site.run("relive record -q --parallel -o T -- $MPIRUN -n 2 ./p").expect_code(0);
     assert_eq!(Recording::open(&site.path("T/rank-1")).unwrap().manifest.level, Level::Atomics);
     let ended = site.run("relive races T").expect_code(66);
     assert!(ended.stderr.contains("the report of rank 1"), "{}", ended.stderr);

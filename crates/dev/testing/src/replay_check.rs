@@ -64,14 +64,14 @@ fn record_and_replay(level: &str, command: &[&str], flags: &[&str], scratch: &Pa
     recorded
 }
 
-/// Records and replays `command` by default and at the sync level, and returns the output of the first recording. If
-/// `varies` is set, two recordings must differ.
+/// Records and replays `command` by default and at the sync level, and returns the output of the first recording at
+/// that level. If `varies` is set, two of those must differ.
 pub fn check(varies: bool, command: impl Fn(&Path) -> Vec<String>) -> String {
     let scratch = tempfile::tempdir().expect("a folder");
     let words = command(scratch.path());
     // Threads that take turns may well do so in the same order twice.
-    let (printed, _) = record_and_replay_repeatedly("serial", false, &[], &words, scratch.path());
-    let (_, differ) = record_and_replay_repeatedly("sync", varies, &[], &words, scratch.path());
+    record_and_replay_repeatedly("serial", false, &[], &words, scratch.path());
+    let (printed, differ) = record_and_replay_repeatedly("sync", varies, &[], &words, scratch.path());
     assert!(!varies || differ, "{words:?} printed the same in all recordings");
     printed
 }

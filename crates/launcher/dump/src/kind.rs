@@ -61,6 +61,8 @@ pub enum RecordKind {
     Mark,
     /// The first of the stores that stay in the store buffer during a preemption
     Buffer,
+    /// A spurious wake-up: a function returns 0 without running
+    Return,
 }
 
 impl RecordKind {
@@ -112,6 +114,7 @@ impl RecordKind {
             Self::Interrupt => "interrupt",
             Self::Mark => "mark",
             Self::Buffer => "buffer",
+            Self::Return => "return",
         }
     }
 }

@@ -32,6 +32,7 @@ fn describe(entry: Entry) -> (RecordKind, Fields) {
         }
         Entry::Mark(mark) => (RecordKind::Mark, vec![("microseconds", mark.time.into())]),
         Entry::Buffer(at, ip) => (RecordKind::Buffer, before(at, ip)),
+        Entry::Return(at, ip) => (RecordKind::Return, before(at, ip)),
         Entry::Wait(at) => (RecordKind::Block, place(at)),
         Entry::Preempt(at, ip) => (RecordKind::Preempt, before(at, ip)),
         Entry::Signal(at, ip, number) => {

@@ -27,7 +27,6 @@ use relive_rt::gate::observer::Interest;
 use relive_rt::lifecycle;
 use relive_rt::state::control;
 use relive_rt::state::thread::{self, Local, Thread};
-use relive_sys::abi::tls;
 use relive_sys::linux::signal::Context;
 use thread_log::ThreadLog;
 
@@ -106,7 +105,8 @@ pub(crate) fn start_process(thread: &Thread) {
 pub(crate) fn start_thread(thread: &Thread) {
     if is_on() {
         // glibc puts the thread control block at the upper end of the stack.
-        LOG.of(thread).own_stack.replace(tls::thread_pointer()..tls::thread_pointer());
+        let top = relive_rt::state::level::program_thread_pointer() as usize;
+        LOG.of(thread).own_stack.replace(top..top);
         log_start(thread);
     }
 }

@@ -4,22 +4,11 @@ use crate::Pass;
 use crate::result_file::ResultFile;
 use relive_rt::state::control;
 use relive_rt::syscall_level::{functions, restored_libraries};
-use relive_sys::image::elf::is_go;
-use relive_sys::linux::constants::PAGE;
+use relive_sys::image::elf::is_go_program;
+use relive_sys::linux::maps;
 use relive_sys::linux::signal::is_own_code;
-use relive_sys::linux::{maps, syscall};
 use relive_trace::races::FOUND;
 use relive_trace::races::word::{self, unseen};
-
-fn is_go_program(path: &[u8]) -> bool {
-    let Ok(descriptor) = u32::try_from(syscall::open(path, syscall::O_RDONLY)) else { return false };
-    let read = |into: &mut [u8], at: usize| usize::try_from(syscall::read_at(descriptor, into, at as u64)).unwrap_or(0);
-    let mut head = [0; PAGE];
-    let length = read(&mut head, 0);
-    let found = is_go(&head[..length], read);
-    syscall::close(descriptor);
-    found
-}
 
 /// One of [`unseen`], if it applies. Only the program and its dynamic loader must have been mapped.
 pub(crate) fn obstacle() -> Option<u64> {

@@ -48,7 +48,7 @@ use relive_dbi::{Context, Progress};
 use relive_order::Kind;
 use relive_syscall_table::Before;
 use relive_trace::control::debugger::ThreadView;
-use relive_trace::schedule::Position;
+use relive_trace::schedule::{Entry, Position, Wake};
 
 pub(crate) use blocking::may_wait;
 pub(crate) use code::{is_in_libc, note_code, note_vdso};
@@ -161,6 +161,11 @@ impl Serial {
         self.progress.get().is_some() && !is_driven()
     }
 
+    /// The program's thread pointer. Only the thread whose run it is may ask for another one's.
+    pub(crate) fn thread_pointer(&self) -> usize {
+        self.view.get().fs_base as usize
+    }
+
     /// The number of anchors so far.
     pub(crate) fn anchors(&self) -> u64 {
         self.anchors.get()
@@ -245,6 +250,17 @@ pub fn anchor(thread: &Thread) {
         before_call(thread);
     }
     completed_call(thread);
+}
+
+/// Called when the thread's process begins to count ticks. A hunt counts them from the start of a run, so one begins here.
+pub(crate) fn ticks_begin(thread: &Thread) {
+    anchor(thread);
+    if !follows_schedule() && (is_chaotic() || stalls::is_on()) {
+        recording::suspend(thread, Entry::Wait(position(thread)), queue::State::Runnable, |_| {});
+        recording::await_run(thread, None);
+        recording::resume(thread, Wake::Woken);
+    }
+    anchor(thread);
 }
 
 /// Called before code that makes other ticks in a replay. A recording does not preempt the thread for a while.

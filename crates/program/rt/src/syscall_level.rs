@@ -29,7 +29,7 @@ use crate::environment::dispatch;
 
 use crate::gate::replay::syscalls as replayed;
 use crate::lifecycle;
-use crate::scheduler::direct;
+use crate::scheduler::{direct, stalls};
 use crate::state::control::{self, Mode};
 use crate::state::parent_link::SessionVariables;
 use crate::state::{level, log, thread};
@@ -125,6 +125,7 @@ pub unsafe fn start(
             let context = snapshot::restore::process(task, &process);
             fail(dbi::emulator().start(&task.block, &context));
         }
+        stalls::note_program(CStr::from_ptr(handover.file));
         untranslated::start(handover);
         actions::inherit(task, mask, handover.signals);
         task.begin(dispatch::program_pid());
@@ -263,6 +264,7 @@ impl Kernel for Emulation {
             Start::VforkChild(request) => cloning::vfork_child_starts(task, &request),
         }
         if !matches!(task.start.get(), Start::VforkChild(_)) {
+            crate::scheduler::note_thread_pointer();
             functions::thread_starts(task);
         }
         actions::apply_mask(task);

@@ -19,6 +19,7 @@ const PREEMPT: u8 = 3;
 const SIGNAL: u8 = 4;
 const MARK: u8 = 5;
 const BUFFER: u8 = 6;
+const RETURN: u8 = 7;
 /// The first of eight codes: bit 2 is set for the shared scheduler, and bits 0 and 1 are the [`Wake`].
 const RESUME: u8 = 8;
 const SIGNAL_MAX: u8 = 64;
@@ -95,6 +96,8 @@ pub enum Entry {
     /// The stores of the thread from the instruction at this address on stayed in its store buffer during the preemption
     /// that follows. Added in format 18.
     Buffer(Position, u64),
+    /// The function that begins at this address returned 0 without running: a spurious wake-up. Added in format 21.
+    Return(Position, u64),
 }
 
 impl Entry {
@@ -102,7 +105,11 @@ impl Entry {
     pub fn position(&self) -> Option<Position> {
         match *self {
             Self::Start { .. } | Self::Mark(_) | Self::Resume { .. } => None,
-            Self::Wait(at) | Self::Preempt(at, _) | Self::Buffer(at, _) | Self::Signal(at, ..) => Some(at),
+            Self::Wait(at)
+            | Self::Preempt(at, _)
+            | Self::Buffer(at, _)
+            | Self::Return(at, _)
+            | Self::Signal(at, ..) => Some(at),
         }
     }
 
@@ -113,6 +120,7 @@ impl Entry {
             Self::Resume { ticket, is_shared, wake } => (RESUME | u8::from(is_shared) << 2 | wake as u8, &[ticket]),
             Self::Mark(mark) => (MARK, &[mark.since, mark.time, mark.clock]),
             Self::Buffer(at, ip) => (BUFFER, &[at.anchors, at.ticks, at.events, ip]),
+            Self::Return(at, ip) => (RETURN, &[at.anchors, at.ticks, at.events, ip]),
             Self::Wait(at) => (WAIT, &[at.anchors, at.ticks, at.events]),
             Self::Preempt(at, ip) => (PREEMPT, &[at.anchors, at.ticks, at.events, ip]),
             Self::Signal(at, ip, number) => (SIGNAL, &[at.anchors, at.ticks, at.events, ip, number.into()]),
@@ -163,6 +171,7 @@ impl<'a> Entries<'a> {
             WAIT => Entry::Wait(self.position().ok()?),
             PREEMPT => Entry::Preempt(self.position().ok()?, varint::read(&mut self.0).ok()?),
             BUFFER => Entry::Buffer(self.position().ok()?, varint::read(&mut self.0).ok()?),
+            RETURN => Entry::Return(self.position().ok()?, varint::read(&mut self.0).ok()?),
             SIGNAL => {
                 let (at, ip) = (self.position().ok()?, varint::read(&mut self.0).ok()?);
                 let number = u8::try_from(varint::read(&mut self.0).ok()?).ok();
@@ -204,7 +213,7 @@ pub fn first_fault(bytes: &[u8], mut passed: impl FnMut(Entry, core::ops::Range<
             Entry::Start { .. } => offset == 0,
             Entry::Resume { .. } => !core::mem::replace(&mut is_running, true),
             Entry::Wait(_) | Entry::Preempt(..) => core::mem::replace(&mut is_running, false),
-            Entry::Signal(..) => is_running,
+            Entry::Signal(..) | Entry::Return(..) => is_running,
             Entry::Buffer(..) => is_running && matches!({ entries }.next(), None | Some(Entry::Preempt(..))),
             Entry::Mark(mark) => !is_running && mark.since < mark.time,
         };
@@ -246,6 +255,7 @@ mod tests {
             Entry::Resume { ticket: 1 << 40, is_shared: true, wake: Wake::Restarted },
             Entry::Preempt(at(1, 0, 128), 0x5555_5555_4000),
             Entry::Resume { ticket: u64::MAX, is_shared: false, wake: Wake::TimedOut },
+            Entry::Return(at(1, 0, 128), 0x5555_5555_4000),
             Entry::Signal(at(u64::MAX, u64::MAX, u64::MAX), u64::MAX, 64),
         ];
         let bytes = encoded(&entries);

@@ -102,7 +102,8 @@ fn check(replayer: &Replayer, options: &ReplayArgs) -> Result<()> {
         && let Some(number) = replayer.recording().first_at_syscall_level()
     {
         bail!(
-            "debug {}: process {number} ran at the syscall level, and cannot run natively; leave out --ptrace",
+            "debug {}: process {number} ran at the syscall level, and cannot run natively; leave out --ptrace to use the \
+             gdb server, or record with --parallel",
             folder.display()
         );
     }

@@ -35,7 +35,6 @@ fn check_until(
         let recorded =
             shell(sandbox, &format!("rm -rf trace; {records_on} $RELIVE record {flags} -o trace -- {command}"));
         assert!(recorded.stderr.contains("relive: recorded to "), "{command}: {}", recorded.stderr);
-        assert!(flags == SERIAL || recorded.stderr.contains("level serial, because"), "{}", recorded.stderr);
         let replayed = shell(sandbox, &format!("{replays_on} $RELIVE replay --verbose trace"));
         assert!(!replayed.stderr.contains("diverged"), "{command}: {}", replayed.stderr);
         assert_eq!(replayed.status, recorded.status, "{command}: {}", replayed.stderr);

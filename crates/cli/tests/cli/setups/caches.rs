@@ -97,7 +97,7 @@ fn a_program_in_which_the_runtime_does_not_start_is_an_error() {
     let flags =
         ["-L", &sandbox.path("").to_string_lossy(), "-Wl,--no-as-needed,-rpath,$ORIGIN", "-learly"].map(String::from);
     sandbox.build_with("program", "int main(void) { return 0; }", &flags.each_ref().map(String::as_str));
-    for command in ["record", "record --order-only", "races --live --"] {
+    for command in ["record --parallel", "record --order-only"] {
         let run = sandbox.shell(&format!("$RELIVE {command} ./program"));
         expect(&run, 125, &["record ./program: nothing was recorded", "the program exited with 0 first"]);
     }

@@ -54,7 +54,6 @@ fn each_denied_call_gets_one_line() {
         ("io_uring_setup", "ENOSYS"),
         ("perf_event_open", "EPERM"),
         ("bpf", "EPERM"),
-        ("clone3", "ENOSYS"),
         ("prctl (PR_SET_MM)", "EPERM"),
         ("sendfile to standard output or error", "EINVAL"),
     ]

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 #[test(full)]
 fn races_says_how_much_of_a_broken_recording_it_covered() {
     let sandbox = sandbox_with("breaks_off");
-    sandbox.relive(["record", "./breaks_off", "no", "gate"]);
+    sandbox.relive(["record", "--parallel", "./breaks_off", "no", "gate"]);
     let covered = "The recording broke off: the program did something that can't be recorded. The search covered";
     expect(
         &sandbox.relive(["races"]),
@@ -21,7 +21,8 @@ fn races_says_how_much_of_a_broken_recording_it_covered() {
     assert_eq!(report["broken_off"], json!({"why": why, "events": events, "threads": 3, "processes": 1}));
     assert_eq!((run.status, &report["complete"]), (Some(125), &json!(false)));
     expect(&sandbox.relive(["races", "--format", "sarif"]), 125, &["\"executionSuccessful\": false", covered]);
-    expect(&sandbox.relive(["races", "--live", "--", "./breaks_off", "race", "gate"]), 66, &["1 data race", covered]);
+    sandbox.relive(["record", "--parallel", "./breaks_off", "race", "gate"]);
+    expect(&sandbox.relive(["races"]), 66, &["1 data race", covered]);
 }
 
 #[test]

@@ -46,8 +46,8 @@ fn all_futex_operations_replay() {
 fn a_thread_id_in_a_futex_gets_the_advice_that_works() {
     for (name, command) in [("mutex_owner", "./p"), ("futex_operations", "./p pi")] {
         let site = guest(name);
-        expect(&site, &format!("relive record -o t {command} && relive replay t"), 125, &[FORCED]);
-        replays(&site, &format!("{FORCED} {command}")).expect_code(0);
+        expect(&site, &format!("relive record --level preloaded -o t {command} && relive replay t"), 125, &[FORCED]);
+        replays(&site, command).expect_code(0);
     }
 }
 

@@ -48,15 +48,17 @@ fn a_change_of_the_code_segment_ends_a_serial_recording_with_advice_that_works()
 #[test(full)]
 fn a_handlers_lost_change_to_a_result_is_reported() {
     let site = built("unusual_calls");
-    expect_message(&check(&site, "./p edited", 0, "-4\n"), &["changed the registers", "--level syscall"]);
+    expect_message(&check(&site, "--level sync ./p edited", 0, "-4\n"), &["changed the registers", "--level syscall"]);
     check(&site, "--level syscall ./p edited", 0, "77\n");
+    check(&site, "./p edited", 0, "77\n");
 }
 
 #[test(full)]
 fn a_crash_for_lack_of_a_stack_is_explained() {
     let site = built("unusual_calls");
-    expect_message(&check(&site, "./p stackless", 139, ""), &["stack", "--level syscall"]);
+    expect_message(&check(&site, "--level sync ./p stackless", 139, ""), &["stack", "--level syscall"]);
     check(&site, "--level syscall ./p stackless", 0, "1\n");
+    check(&site, "./p stackless", 0, "1\n");
 }
 
 #[test(full)]

@@ -117,15 +117,19 @@ fn a_crash_in_a_thread_of_a_child_replays() {
 
 #[test(full)]
 fn a_fault_signal_from_another_process_is_no_crash() {
-    let sandbox = sandbox_with("crashes");
-    let mut recorder = sandbox.start(["record", "-q", "./crashes", "wait"], Stdio::null());
-    let mut pid = String::new();
-    BufReader::new(recorder.stdout.as_mut().unwrap()).read_line(&mut pid).unwrap();
-    timed::signal("ABRT", &pid);
-    assert_eq!(sandbox.finish(recorder).status, Some(134));
-    let replayed = relive(&sandbox, "replay");
-    assert_eq!((replayed.status, replayed.stdout), (Some(134), pid));
-    assert_eq!(replayed.stderr, "relive: the recording ends here: killed by SIGABRT");
+    for (level, said) in
+        [("serial", "killed by SIGABRT, as recorded"), ("sync", "the recording ends here: killed by SIGABRT")]
+    {
+        let sandbox = sandbox_with("crashes");
+        let mut recorder = sandbox.start(["record", "-q", "--level", level, "./crashes", "wait"], Stdio::null());
+        let mut pid = String::new();
+        BufReader::new(recorder.stdout.as_mut().unwrap()).read_line(&mut pid).unwrap();
+        timed::signal("ABRT", &pid);
+        assert_eq!(sandbox.finish(recorder).status, Some(134));
+        let replayed = relive(&sandbox, "replay");
+        assert_eq!((replayed.status, replayed.stdout), (Some(134), pid));
+        assert_eq!(replayed.stderr, format!("relive: {said}"));
+    }
 }
 
 #[test(full)]

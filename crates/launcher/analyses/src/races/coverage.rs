@@ -92,8 +92,8 @@ fn unseen_programs(replayer: &Replayer, images: &BTreeMap<u64, u64>) -> BTreeSet
     process_tree::members(replayer.recording(), replayer.folder()).iter().filter_map(describe).collect()
 }
 
-/// At the sync level no pass compares locked instructions with plain loads. `--level auto` chooses that level only for
-/// programs that have none of their own.
+/// At the sync level no pass compares locked instructions with plain loads. With `level_chosen`, the
+/// program has none of their own.
 pub(super) fn unchecked_loads(recording: &Recording, lines: &WatchedLines) -> Option<RawUnobserved> {
     let manifest = &recording.manifest;
     let count = lines.variables.difference(&lines.waited).map(|(_, bytes)| u64::from(bytes.count_ones())).sum();

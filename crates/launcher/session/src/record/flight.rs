@@ -130,6 +130,7 @@ impl Timer {
 
 /// The number of cores that the threads could have kept busy, once they have taken turns for long.
 fn lost_cores(control: &Control) -> Option<usize> {
+    /// How long threads may wait for their turns before one line names `--parallel`. Nothing else depends on it.
     const LONG: Duration = Duration::from_secs(3);
     if Duration::from_nanos(control.scheduler.crowded_ns.load(SeqCst)) < LONG {
         return None;

@@ -109,6 +109,7 @@ fn describe(run: &Run) -> String {
             Some(format!("gets {} before {ip:#x} {}", signals::name(number.into()), place(at)))
         }
         Entry::Buffer(_, ip) => Some(format!("buffers its stores from {ip:#x} on")),
+        Entry::Return(_, ip) => Some(format!("wakes spuriously at {ip:#x}")),
         Entry::Mark(_) | Entry::Start { .. } | Entry::Resume { .. } => None,
     });
     std::iter::once(start.to_owned()).chain(rest).collect::<Vec<_>>().join("; ")

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 pub enum ReplayError {
     /// Such a process has nothing but its schedule to order its threads.
     #[error(
-        "replay a rebuilt program: process {0} ran at the syscall level, which fits only the recorded build; leave out --allow-rebuilt"
+        "replay a rebuilt program: process {0} ran at the syscall level, which fits only the recorded build; add prints with `relive log`, or record with --parallel"
     )]
     RebuiltAtSyscallLevel(u32),
     /// The trace has no inputs, and the user has not allowed the program to run for real.

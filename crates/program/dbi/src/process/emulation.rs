@@ -115,7 +115,10 @@ impl ThreadBlock {
         self.has_signal.load(Ordering::Acquire).then(|| self.signal.get())
     }
 
-    /// Makes `info` the signal that has arrived. There must be none, and all signals must be blocked.
+    /// Makes `info` the signal that has arrived. All signals must be blocked.
+    ///
+    /// # Panics
+    /// If there is one already.
     pub fn put_signal(&self, info: Info) {
         self.signal.set(info);
         assert!(!self.has_signal.swap(true, Ordering::AcqRel), "a thread stores one signal at a time");
@@ -166,6 +169,9 @@ pub trait Emulator: Sync {
 
     /// Replaces the cache by an empty one in the memory that `new` returns, which may unmap the old one's. The process
     /// must have one thread, and the code must keep its address.
+    ///
+    /// # Errors
+    /// If `new` has no memory, or too little.
     unsafe fn move_cache(&self, new: &dyn Fn() -> Option<Memory>) -> Result<(), Error>;
 
     /// Makes the [protected](crate::Protector) pages in `range` writable again. Returns whether there were any.

@@ -8,6 +8,7 @@ mod conditions;
 pub(super) mod diversion;
 pub(crate) mod history;
 pub(super) mod libc_ids;
+mod libraries;
 pub(crate) mod locks;
 pub(super) mod names;
 pub(super) mod signals;
@@ -17,11 +18,14 @@ use super::{driven, natively};
 use crate::state::thread::{self, Thread};
 use crate::state::{control, level, log, shared_mappings};
 use crate::tools::dbi::{self, heap_watch, watch_tool};
+use crate::upcalls::functions;
 pub(crate) use checkpoint::allow_checkpoint;
 pub(super) use checkpoint::sleep;
-use core::ops::Range;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, AtomicU64};
+use core::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64};
+use libraries::HAS_NEW_CODE;
+pub(crate) use libraries::note_code;
+pub(super) use libraries::note_translation;
 use relive_dbi::{Context, Gpr, Pace, Progress, SyscallAction};
 use relive_sys::abi::tls;
 use relive_sys::linux::signal::own_code;
@@ -52,9 +56,6 @@ static RUN_START: AtomicU64 = AtomicU64::new(0);
 static SEEN: SharedMoment = SharedMoment::new();
 /// The number of context switches that have begun at a stop.
 static PREEMPTIONS: AtomicU64 = AtomicU64::new(0);
-/// The start and end of the code that was mapped last, until it first runs.
-static NEW_CODE: [AtomicU64; 2] = [AtomicU64::new(0), AtomicU64::new(0)];
-static HAS_NEW_CODE: AtomicBool = AtomicBool::new(false);
 /// The breakpoints that the code cache has.
 static ARMED: Breakpoints = Breakpoints::empty();
 static AUXV: AtomicU64 = AtomicU64::new(0);
@@ -283,22 +284,6 @@ fn is_goal(events: u64) -> bool {
     thread == u64::from(RUNNER_INDEX.load(Relaxed)) + 1 && events >= wanted
 }
 
-/// Called for each mapping of code from a file.
-pub(crate) fn note_code(range: &Range<usize>) {
-    NEW_CODE[0].store(range.start as u64, Relaxed);
-    NEW_CODE[1].store(range.end as u64, Relaxed);
-}
-
-/// Called before the code at `address` is translated. When a new library first runs, the loader's list has it.
-pub(super) fn note_translation(address: u64) {
-    let is_new = (NEW_CODE[0].load(Relaxed)..NEW_CODE[1].load(Relaxed)).contains(&address);
-    if let Some(runner) = runner().filter(|_| is_new) {
-        NEW_CODE[1].store(0, Relaxed);
-        HAS_NEW_CODE.store(true, Relaxed);
-        runner.stop_by(0);
-    }
-}
-
 fn steps(now: u64) -> bool {
     link().stepper.load(Relaxed) == RUNNER_INDEX.load(Relaxed) + 1 && now >= link().steps_from.load(Relaxed)
 }
@@ -319,6 +304,7 @@ fn plan(runner: &Progress) -> Pace {
 pub(super) fn stop(runner: &Progress, context: &mut Context, schedule: impl FnOnce(&mut Context) -> Pace) -> Pace {
     let (ip, before) = (context.ip, clock(runner));
     libc_ids::await_rest();
+    functions::halts(context);
     if !super::restoring::is_on()
         && !is_starting_up(context)
         && let Some(diverted) = arrive(Moment { clock: before, ip }, context, true)
@@ -328,11 +314,12 @@ pub(super) fn stop(runner: &Progress, context: &mut Context, schedule: impl FnOn
     runner.stop_by(u64::MAX);
     let preemptions = PREEMPTIONS.load(Relaxed);
     let pace = schedule(context);
-    if context.ip != ip {
-        // The thread's recording ends here, and it is on its way to being parked. Or it has gone to a signal handler.
+    if context.ip != ip && !level::is_syscall_level() {
+        // The thread's recording ends here, and it is on its way to being parked.
         return pace;
     }
-    if PREEMPTIONS.load(Relaxed) != preemptions {
+    // Otherwise another address is that of a signal handler, or follows a spurious wake-up.
+    if context.ip == ip && PREEMPTIONS.load(Relaxed) != preemptions {
         CLOCK_OFFSET.fetch_add(1, Relaxed);
         if let Some(diverted) = arrive(Moment { clock: clock(runner), ip }, context, false) {
             return divert(runner, context, diverted);

@@ -7,7 +7,7 @@ use super::policy;
 use crate::state::control;
 use crate::state::thread::Thread;
 use crate::tools::dbi;
-use crate::upcalls::Action;
+use crate::upcalls::{Action, functions};
 use core::sync::atomic::Ordering::Relaxed;
 use core::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize};
 use relive_dbi::Context;
@@ -131,7 +131,10 @@ pub(super) fn after_stop(thread: &Thread, context: &Context) {
     if stops_left == 0 || !is_on() || !thread.serial.is_new_stop(context.ip) {
         return;
     }
-    Action::Executes(context).report();
+    // The observed function reports its operation. Its own accesses would only bury that.
+    if !functions::is_inside() {
+        Action::Executes(context).report();
+    }
     STOPS_LEFT.store(stops_left - 1, Relaxed);
     let hits = &HITS[context.ip as usize % SLOTS];
     hits.store(hits.load(Relaxed).saturating_add(1), Relaxed);

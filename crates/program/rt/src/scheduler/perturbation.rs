@@ -2,9 +2,11 @@
 //!
 //! The choices do not use the strategy's random numbers, so they stay the same when `hunt --why` edits the schedule.
 
-use super::{follows_schedule, policy, position, recording, script};
+use super::{follows_schedule, log, policy, position, recording, script};
 use crate::state::thread::{self, Thread};
+use crate::upcalls::functions::points;
 use core::sync::atomic::Ordering::Relaxed;
+use relive_dbi::{Context, Gpr};
 use relive_strategy::Decision;
 use relive_sys::linux::constants::SIGKILL;
 use relive_sys::linux::syscall::number::PRCTL;
@@ -24,6 +26,24 @@ pub fn wakes_spuriously() -> bool {
     const ONE_IN: u64 = 4;
     policy::has_option(option::WAKES_SPURIOUSLY)
         && thread::current_if_known().is_some_and(|thread| thread.serial.is_on() && draw(thread).is_multiple_of(ONE_IN))
+}
+
+/// At the syscall level, makes some of the waits on a condition variable that begin at a point end at once. glibc hides the
+/// spurious wake-ups of its futex.
+pub(super) fn at_point(thread: &Thread, context: &mut Context) {
+    if policy::has_option(option::WAKES_SPURIOUSLY) && points::is_condition_wait(context.ip) && wakes_spuriously() {
+        log::append(thread, Entry::Return(position(thread), context.ip));
+        return_at_once(context);
+    }
+}
+
+/// Makes the function that begins at `context.ip` return 0.
+pub(super) fn return_at_once(context: &mut Context) {
+    let [rax, rsp] = [Gpr::RAX, Gpr::RSP].map(|register| usize::from(register.number()));
+    // SAFETY: the thread has just pushed its return address.
+    context.ip = unsafe { (context.general[rsp] as *const u64).read_unaligned() };
+    context.general[rsp] += size_of::<u64>() as u64;
+    context.general[rax] = 0;
 }
 
 fn set_parent_death_signal(signal: u32) {

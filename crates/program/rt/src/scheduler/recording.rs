@@ -6,28 +6,26 @@ mod crowding;
 mod deciding;
 mod polling;
 mod requests;
+mod stops;
 
 use super::queue::{self, Locked, Poll, Queue};
-use super::{
-    code, debugger, delaying, direct, driven, holds, leaving, log, marks, policy, position, script, slow_clocks, stalls,
-};
+use super::{code, debugger, delaying, driven, holds, leaving, log, marks, policy, script, slow_clocks, stalls};
 use crate::state::cell::OnlyCells;
 use crate::state::invariant::{self, Invariant};
+use crate::state::level;
 use crate::state::thread::Thread;
-use crate::state::{control, level};
-use crate::upcalls::{self, positioned};
+use crate::upcalls::positioned;
 use core::cell::Cell;
 use core::ptr::null_mut;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
-use deciding::{decide_at_point, decide_when_due, delay_stores, polls, takes_point};
 use polling::Probes;
-use relive_dbi::{Cause, Context, Pace};
 use relive_strategy::{Decision, Planned, Slice};
 use relive_sys::linux::clock::Deadline;
 use relive_trace::schedule::{Entry, Wake};
 use relive_trace::stalls::Kind;
 pub(super) use requests::start_points;
 pub(crate) use requests::{request_point, request_point_after_wake, request_point_at_event, request_stop};
+pub(super) use stops::{stop, stop_driven};
 
 /// How often a waiting thread checks that the holder of the shared domain is alive, or that a script still waits.
 const HOLDER_POLL_NS: u64 = 20_000_000;
@@ -384,112 +382,6 @@ pub(super) fn switch(thread: &Thread, decision: Decision, entry: Entry) {
             continue_or_resume(thread, Some(Deadline::after(slow_clocks::real_length(microseconds * 1000))));
         }
     }
-}
-
-/// Handles a recorded thread's stop before the instruction at `context.ip`.
-pub(super) fn stop(thread: &Thread, context: &mut Context, cause: Cause) -> Pace {
-    let ip = context.ip;
-    let state = &thread.serial.recording;
-    if state.is_unrepeatable.get() && level::is_syscall_level() && !has_arrived_signal() {
-        start_slice(thread);
-        return Pace::Run;
-    }
-    if state.search.get().is_none() {
-        state.charge(TICKS_PER_POINT);
-    }
-    if policy::is_adversarial() {
-        let now = thread.serial.progress().ticks();
-        policy::add_work(now.saturating_sub(state.credited.replace(now)));
-    }
-    let is_new = thread.serial.is_new_stop(ip);
-    let is_point = policy::is_chaotic() && takes_point(thread, context, cause);
-    let is_scripted = is_new && script::at_stop(thread, context);
-    let is_spinning =
-        is_new && (code::is_pause(ip) && state.at_pause() == Decision::Yield || polls(thread, context, cause));
-    // A script has no entry for the yield of a spinning thread, so a new search for stores must not displace that.
-    if policy::is_chaotic()
-        && (!is_spinning || state.search.get().is_some())
-        && let Some(pace) = delay_stores(thread, context, is_new, is_scripted)
-    {
-        return pace;
-    }
-    let mut decision = if cause == Cause::Due { decide_when_due(thread, context) } else { Decision::Continue };
-    let mut is_by_point = cause == Cause::Point;
-    if is_point && decision == Decision::Continue && state.steps_left.get() == 0 {
-        decision = decide_at_point(thread, context);
-        is_by_point = true;
-    }
-    if is_scripted || is_spinning {
-        decision = Decision::Yield;
-    } else if decision == Decision::Continue && cause == Cause::Due && marks::is_due() {
-        decision = Decision::Offer;
-    }
-    let must_go_on =
-        || code::is_in_libc_retry_loop(ip as usize) || thread.finished.get() && code::may_hold_exit_lock(ip as usize);
-    if decision != Decision::Continue && must_go_on() {
-        decision = thread.serial.recording.follow(Planned { decision, steps: 1 });
-    }
-    // A thread that acts on a cancellation reaches the unwinder by another path than in a replay.
-    let may_unwind = is_by_point && thread.cancellation.sent.load(Relaxed) && !thread.ending.get();
-    if decision != Decision::Continue && !thread.serial.recording.is_unrepeatable.get() && !may_unwind {
-        if is_scripted || !is_spinning {
-            script::preempts(thread, ip, None);
-            policy::preempts(state.member.get());
-        }
-        if !is_spinning && state.slice.get().is_over(thread.serial.progress().ticks()) && !policy::is_chaotic() {
-            crowding::slice_ends(thread);
-        }
-        let run = state.last_run.get();
-        switch(thread, decision, Entry::Preempt(position(thread), ip));
-        marks::count((state.last_run.get() != run).into());
-    }
-    if let Some(kind) = state.stalls.due.take().or(is_point.then_some(Kind::Point))
-        && stalls::is_on()
-        && decision == Decision::Continue
-        && may_be_stalled(thread)
-        && !must_go_on()
-    {
-        stalls::at_point(thread, context, kind);
-    }
-    send_positioned_signal(thread, ip);
-    // At a point, registers that the program no longer needs may have other values than in a replay.
-    if cause == Cause::Due && has_arrived_signal() && !upcalls::give_back_blocked_signal() {
-        direct::deliver(thread, context);
-    }
-    set_budget(thread);
-    let is_near_preemption = thread.serial.progress().ticks() >= state.script.step_from();
-    if state.steps_left.get() > 0 || is_near_preemption { Pace::Step } else { Pace::Run }
-}
-
-/// Logs and sends a signal that waits for the thread's next position, unless a replay could not find this one.
-fn send_positioned_signal(thread: &Thread, ip: u64) {
-    if !thread.serial.recording.is_unrepeatable.get()
-        && let Some(signal) = positioned::take(thread)
-    {
-        log::append(thread, Entry::Signal(position(thread), ip, signal.number as u8));
-        positioned::send(thread, &signal);
-        thread.serial.recording.steps_left.set(0);
-    }
-}
-
-/// Like [`stop`], in a driven replay. Only the number of ticks ends a slice, so a debugger's own stops change nothing.
-pub(super) fn stop_driven(thread: &Thread, context: &Context, cause: Cause) -> Pace {
-    // Under the gdb server every point is one of the debugger's, even if it lies at a `pause`.
-    let is_spinning =
-        cause == Cause::Point && !control::has_gdb_server() && !holds::is_on() && code::is_pause(context.ip);
-    let yields = is_spinning && thread.serial.recording.at_pause() == Decision::Yield;
-    if yields || thread.serial.recording.slice.get().is_over(thread.serial.progress().ticks()) {
-        if has_rival(thread) {
-            debugger::preempts(thread, context);
-            switch(thread, Decision::Yield, Entry::Preempt(position(thread), context.ip));
-        }
-        start_slice(thread);
-    }
-    if holds::is_on() {
-        holds::at_stop(thread, context);
-    }
-    set_budget(thread);
-    Pace::Run
 }
 
 pub(super) fn has_used_half_slice(thread: &Thread) -> bool {

@@ -6,7 +6,8 @@
 
 use super::futex::{self, Wait};
 use super::{
-    Serial, debugger, direct, driven, inspection, is_anchor, marks, natively, position, queue, restoring, store_buffer,
+    Serial, debugger, direct, driven, inspection, is_anchor, marks, natively, perturbation, position, queue, restoring,
+    store_buffer,
 };
 use crate::state::cell::OnlyCells;
 use crate::state::invariant::{self, Invariant};
@@ -426,6 +427,11 @@ pub(super) fn stop(thread: &Thread, context: &mut Context) -> Pace {
                 advance(thread);
                 store_buffer::open();
                 thread.serial.replaying.is_buffering.set(thread.serial.replaying.next.get().is_some());
+                continue;
+            }
+            Entry::Return(_, ip) if ip == context.ip => {
+                advance(thread);
+                perturbation::return_at_once(context);
                 continue;
             }
             Entry::Signal(_, ip, number) if ip == context.ip => {

@@ -11,14 +11,16 @@ pub(super) mod waiters;
 use super::queue::State::InKernel;
 use super::{policy, position, recording, script, slow_clocks, without_switch};
 use crate::state::control::{self, Mode};
-use crate::state::level::is_syscall_level;
 use crate::state::thread::Thread;
+use crate::upcalls::untranslated;
 use core::cell::Cell;
+use core::ffi::CStr;
 use core::ptr::null_mut;
 use core::sync::atomic::Ordering::{Relaxed, Release};
-use core::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64};
+use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, AtomicU64};
 use relive_dbi::{Context, Gpr};
 use relive_strategy::Decision;
+use relive_sys::image::elf::is_go_program;
 use relive_sys::linux::clock::{self, Deadline};
 use relive_sys::linux::syscall;
 use relive_trace::schedule::Entry;
@@ -39,6 +41,8 @@ const SAMPLED_FIRST: u64 = 4;
 static FILE: AtomicPtr<StallFile> = AtomicPtr::new(null_mut());
 /// A bit for each signal for which the program has a handler.
 static HANDLED: AtomicU64 = AtomicU64::new(0);
+/// Go gives the same work to another thread in each run, so the threads of such a program share their places.
+static IS_GO: AtomicBool = AtomicBool::new(false);
 
 /// What a thread under the scheduler has yet to visit.
 #[derive(Debug)]
@@ -149,7 +153,7 @@ fn is_logged(visit: &Visit) -> bool {
 }
 
 fn location(thread: &Thread, call: Option<usize>) -> Location {
-    let ticket = recording::ticket(thread);
+    let ticket = recording::ticket(thread).filter(|_| !untranslated::is_on());
     let count = match ticket {
         Some(_) => thread.serial.progress().ticks().wrapping_sub(thread.serial.run_start.get()),
         None => call.map_or(0, calls::count),
@@ -166,8 +170,7 @@ impl Arrival {
         if state.is_spared.get() && visit.kind != Kind::Input {
             return None;
         }
-        // Go gives the same work to another thread in each run.
-        let has_own_places = thread.serial.is_on() && !is_syscall_level();
+        let has_own_places = thread.serial.is_on() && !IS_GO.load(Relaxed);
         let key = if has_own_places { state.script.key.get() } else { script::process_key() };
         visit.place = match visit.kind {
             Kind::Listed => script::process_key() ^ visit.location.ip,
@@ -293,6 +296,11 @@ pub(super) fn open() {
     }
 }
 
+/// Called at the start of an image at the syscall level, with the path of its file.
+pub(crate) fn note_program(path: &CStr) {
+    IS_GO.store(policy::chaos().stalls_path[0].load(Relaxed) != 0 && is_go_program(path.to_bytes_with_nul()), Relaxed);
+}
+
 /// Called before the first instruction of a program, or of a fork child.
 pub(super) fn process_starts(thread: &Thread) {
     if !is_on() {
@@ -307,11 +315,15 @@ pub(super) fn process_starts(thread: &Thread) {
 
 /// Called at a stop at which the thread may be preempted.
 pub(super) fn at_point(thread: &Thread, context: &Context, kind: Kind) {
+    // Without ticks a replay could not find it.
+    if untranslated::is_on() {
+        return;
+    }
     let depth = context.general[usize::from(Gpr::RSP.number())] % STACK_ALIGNMENT;
     let visit = Visit { kind, location: Location { ip: context.ip, ..location(thread, None) }, ..Visit::default() };
     // A runtime wakes all its threads from a few places.
     let woken =
-        if kind == Kind::AfterWake && !is_syscall_level() { thread.serial.recording.stalls.woken.get() } else { 0 };
+        if kind == Kind::AfterWake && !IS_GO.load(Relaxed) { thread.serial.recording.stalls.woken.get() } else { 0 };
     if let Some(stall) = Stall::at(thread, script::mix(context.ip ^ woken, depth), visit) {
         script::preempts(thread, context.ip, None);
         stall.let_others_run(thread, Entry::Preempt(position(thread), context.ip));

@@ -165,6 +165,8 @@ pub(super) fn inherit(task: &Task, mask: u64, taken: Inherited) {
     if is_replay() {
         catch_faults();
     } else {
+        // Nothing can take them yet.
+        syscall::set_signal_mask(u64::MAX);
         numbers(taken.pending).for_each(|signal| _ = syscall::tgkill(syscall::getpid(), syscall::gettid(), signal));
     }
 }
@@ -207,7 +209,8 @@ pub(super) fn apply_mask(task: &Task) {
         return;
     }
     let mask = task.state.mask.get();
-    block_all(task, mask);
+    // The signal that has interrupted a call such as `sigsuspend` is delivered under the mask of that call.
+    block_all(task, task.state.waiting_mask.get().unwrap_or(mask));
     let for_protection = if dbi::emulator().protects() { bit(SIGSEGV) } else { 0 };
     let mask = mask & !(untranslated::reserved_signals() | for_protection);
     syscall::set_signal_mask(if task.block.signal().is_some() { mask | !FAULT_SIGNALS } else { mask });

@@ -99,6 +99,8 @@ struct Call {
     joined: Option<u32>,
     /// It may wait for what has happened before the snapshot at which the process begins. Only its futex calls show that.
     may_wait_for_past: bool,
+    /// It is a `pthread_once` whose routine had not ended.
+    may_wait_for_routine: bool,
 }
 
 fn word_at(address: u64) -> u64 {
@@ -182,7 +184,8 @@ pub(crate) fn has_hooks(block: &Range<u64>) -> bool {
 pub fn is_inside() -> bool {
     let is_open = |calls: &Calls| {
         let stack = level::program_registers().map_or(0, |registers| registers.general[RSP]);
-        matches!(calls.open.last(), Some(Open::Call(call)) if call.function.synchronises() && !call.may_wait_for_past && call.encloses(stack))
+        let Some(Open::Call(call)) = calls.open.last() else { return false };
+        (call.function.synchronises() && !call.may_wait_for_past || call.may_wait_for_routine) && call.encloses(stack)
     };
     is_on() && STATE.lock().threads.get(&thread::current().index.get()).is_some_and(is_open)
 }
@@ -206,6 +209,14 @@ pub fn hook(context: &Context) {
         }
     }
     call.at_caller(|| operations::enter(&call));
+}
+
+/// Called when a debugger halts the calling thread before an instruction. A call that returns there has ended.
+pub(crate) fn halts(context: &Context) {
+    if is_on() && !vfork_child::is_child() {
+        let has_returned = |open: &Open| matches!(open, Open::Call(call) if call.returns_to == context.ip);
+        leave_calls(thread::current().index.get(), context, has_returned);
+    }
 }
 
 /// Closes the innermost calls that thread `me` has left in `context`, as long as they are `wanted`.
@@ -278,7 +289,9 @@ impl State {
                 Function::BarrierWait | Function::Release(_) => true,
                 _ => false,
             };
-        let call = Call { function, libc, entry, returns_to, joined, may_wait_for_past };
+        let may_wait_for_routine =
+            function == Function::HandOver(HandOver::Once) && !hand_overs::is_once_done(context.general[RDI]);
+        let call = Call { function, libc, entry, returns_to, joined, may_wait_for_past, may_wait_for_routine };
         if !matches!(function, Function::HandOver(function) if !function.is_followed()) {
             calls.open.push(Open::Call(call));
         }

@@ -183,7 +183,6 @@ fn end_here(task: &Task, context: &Context) {
     let thread = thread::current();
     record_snapshot_as(thread, &to_ucontext(context), TRANSLATION.into(), thread.serial.anchors() as isize);
     end(task);
-    scheduler::anchor(thread);
 }
 
 fn end(task: &Task) {
@@ -191,6 +190,7 @@ fn end(task: &Task) {
     pace::translate();
     traps::remove();
     actions::apply_mask(task);
+    scheduler::ticks_begin(thread::current());
 }
 
 /// Called when a signal has arrived in untranslated code. The thread needs ticks in order to stop.
@@ -210,7 +210,6 @@ pub(crate) fn at_stop(thread: &Thread, context: &mut Context, cause: Cause) -> O
     if is_replay() {
         if search::has_found(thread, context) {
             end(task);
-            scheduler::anchor(thread);
         } else if !is_at_anchor {
             pace::resume_untranslated();
         }

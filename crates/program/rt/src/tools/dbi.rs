@@ -125,8 +125,9 @@ fn end_recording(why: Error) {
         return unsupported::on_foreign_thread(0);
     }
     if !unsupported::has_ended() {
-        // The syscall level has the same translator, and its programs may have no other level.
-        let advice = if Process.kernel().is_none() { "; try --level sync" } else { "" };
+        // Only the default leaves the user the choice of a level without the translator.
+        let has_choice = Process.kernel().is_none() || control::has_flag(flag::UNTRANSLATED);
+        let advice = if has_choice { "; try --level sync" } else { "" };
         log::line(format_args!(
             "recording of process {} ends here: {why}; the program goes on{advice}",
             control::pid()

@@ -104,6 +104,9 @@ impl PatchedSites {
 
     /// Gives all sites their original bytes, and forgets them. `restored` gets the address of each.
     ///
+    /// # Panics
+    /// If a page can no longer be made writable.
+    ///
     /// # Safety
     /// No thread may be running the code, whose pages must still be mapped as they were when they were patched.
     pub unsafe fn restore(&self, mut restored: impl FnMut(usize)) {

@@ -2,6 +2,9 @@
 
 pub mod symbols;
 
+use crate::linux::constants::PAGE;
+use crate::linux::syscall;
+
 /// The ELF header of a dynamically linked x86-64 program, or of its dynamic linker.
 #[derive(Clone, Copy, Debug)]
 pub struct Elf {
@@ -118,6 +121,17 @@ pub fn is_go(head: &[u8], mut read: impl FnMut(&mut [u8], usize) -> usize) -> bo
         let got = read(notes, segment.offset).min(notes.len());
         has_go_note(&notes[..got])
     })
+}
+
+/// The same for the file at `path`, which ends with a zero.
+pub fn is_go_program(path: &[u8]) -> bool {
+    let Ok(descriptor) = u32::try_from(syscall::open(path, syscall::O_RDONLY)) else { return false };
+    let read = |into: &mut [u8], at: usize| usize::try_from(syscall::read_at(descriptor, into, at as u64)).unwrap_or(0);
+    let mut head = [0; PAGE];
+    let length = read(&mut head, 0);
+    let found = is_go(&head[..length], read);
+    syscall::close(descriptor);
+    found
 }
 
 fn has_go_note(mut notes: &[u8]) -> bool {

@@ -159,6 +159,7 @@ fn the_codes_of_schedule_entries_are_as_published() {
         (code(schedule::Entry::Signal(at, 0, 1)), "interrupt"),
         (code(schedule::Entry::Mark(schedule::Mark::default())), "mark"),
         (code(schedule::Entry::Buffer(at, 0)), "buffer"),
+        (code(schedule::Entry::Return(at, 0)), "return"),
         (format!("{} to {}", code(resume(false, Wake::Woken)), code(resume(true, Wake::Restarted))), "resume"),
     ];
     let rows = table("Schedules");

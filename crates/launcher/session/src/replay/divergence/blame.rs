@@ -39,7 +39,7 @@ pub(super) fn is_vague(likely: &str) -> bool {
 /// Whether a process has threads that ran in parallel. Those of an MPI library are not in the trace.
 pub fn has_parallel_threads(recording: &Recording) -> bool {
     let has_siblings = |thread| recording.process_of(thread).is_some_and(|process| process.threads.len() > 1);
-    // `--level auto` chooses for each process.
+    // With `level_chosen`, each process has its own level.
     let is_all_serial = recording.manifest.level == Level::Serial && !recording.manifest.level_chosen;
     let is_scheduled = |thread| recording.thread(thread).is_some_and(|thread| !thread.schedule.is_empty());
     let is_first =
@@ -103,7 +103,7 @@ impl ReportContext<'_> {
         if self.recording.has_dropped_schedules() {
             return has_others.then_some(WITHOUT_SCHEDULES);
         }
-        // `--level auto` chooses for each process, and puts those that share memory under the scheduler.
+        // With `level_chosen`, each process has its own level, and those that share memory are under the scheduler.
         let is_scheduled = self.recording.thread(thread).is_some_and(|thread| !thread.schedule.is_empty());
         if is_scheduled || manifest.level == Level::Serial && !manifest.level_chosen {
             None

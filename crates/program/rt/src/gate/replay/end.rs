@@ -4,12 +4,15 @@
 
 use super::{Replay, replaying_thread, syscalls};
 use crate::gate::divergence::{self, DivergenceInfo};
-use crate::gate::operation::Action;
+use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::scheduler;
-use crate::state::control;
 use crate::state::thread::Thread;
-use core::sync::atomic::Ordering;
+use crate::state::{control, level, log};
+use core::sync::atomic::{AtomicU32, Ordering};
+use relive_dbi::ThreadBlock;
 use relive_order::Kind;
+use relive_sys::linux::constants::SIGSYS;
+use relive_sys::linux::syscall;
 use relive_trace::control::{cause, turn as state};
 use relive_trace::record::Record;
 
@@ -61,7 +64,22 @@ pub(crate) fn park(r: &Replay) -> ! {
     crate::state::thread::current_if_known().into_iter().for_each(scheduler::give_up_run);
     r.slot().state.store(state::PARKED, Ordering::Release);
     control::notify_launcher();
+    if are_accesses_wanted() && !control::has_gdb_server() {
+        level::thread_block().into_iter().for_each(await_request_for_results);
+    }
     scheduler::hold(r.slot())
+}
+
+/// At the syscall level, waits for the `SIGSYS` by which the launcher asks for the race detector's last results.
+fn await_request_for_results(block: &ThreadBlock) {
+    static NEVER: AtomicU32 = AtomicU32::new(0);
+    while block.take_signal().is_none_or(|info| info.number as u32 != SIGSYS) {
+        // The signal may arrive just before the wait.
+        syscall::futex_wait(&NEVER, 0, Some(100));
+        log::exit_if_orphaned();
+    }
+    Action::LeavesImage.report();
+    syscall::exit_group(0);
 }
 
 /// Reports a divergence if the thread should have ended its process. A search cannot wait for the watchdog to find that.

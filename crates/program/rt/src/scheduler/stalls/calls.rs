@@ -5,6 +5,7 @@ use crate::scheduler::{natively, position, recording, script, slow_clocks};
 use crate::state::level::is_syscall_level;
 use crate::state::thread::{self, Thread};
 use crate::state::{opaque, slow_path};
+use crate::upcalls::untranslated;
 use core::sync::atomic::Ordering::Relaxed;
 use core::sync::atomic::{AtomicU32, AtomicUsize};
 use relive_sys::abi::tls;
@@ -102,7 +103,7 @@ pub(crate) fn around(
     wait.into_iter().for_each(Arrival::end);
     // Under the scheduler, a point or `after_kernel_wait` has this visit.
     if let Some(kind) = after
-        && !thread.serial.is_on()
+        && (!thread.serial.is_on() || kind == Kind::AfterWake && untranslated::is_on())
         && let Some(stall) = Stall::at(thread, code, visit(thread, kind, number))
     {
         stall.sleep();

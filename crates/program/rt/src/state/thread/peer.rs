@@ -3,6 +3,7 @@
 use super::registry::REGISTRY;
 use super::{FORGOTTEN, Thread};
 use crate::state::filters::Newest;
+use crate::state::level;
 use crate::state::signal_masks::Masks;
 use crate::upcalls::ThreadName;
 use core::sync::atomic::Ordering;
@@ -110,7 +111,12 @@ pub fn clock_of(index: u32) -> u64 {
 
 /// The `pthread_self()` of a live thread, or 0 if it is not known.
 pub fn handle_of(index: u32) -> usize {
-    of_index(index, |thread| thread.0.handle.get()).unwrap_or(0)
+    of_index(index, |thread| program_handle(thread.0)).unwrap_or(0)
+}
+
+/// At the syscall level the runtime has thread pointers of its own.
+fn program_handle(thread: &Thread) -> usize {
+    if level::is_syscall_level() { thread.serial.thread_pointer() } else { thread.handle.get() }
 }
 
 /// The live thread whose static TLS may contain `address`. glibc puts that just below the `pthread_self()` address.
@@ -119,7 +125,7 @@ pub fn tls_owner(address: usize) -> Option<u32> {
     const STATIC_TLS_BYTES: usize = 1 << 16;
     let mut found = None;
     each(|t| {
-        if (t.0.handle.get().saturating_sub(STATIC_TLS_BYTES)..t.0.handle.get()).contains(&address) {
+        if (program_handle(t.0).saturating_sub(STATIC_TLS_BYTES)..program_handle(t.0)).contains(&address) {
             found = Some(t.index());
         }
         found.is_none()

@@ -2,6 +2,7 @@
 
 use super::streams::{Stream, Which};
 use super::symbols::Variable;
+use super::table::Patience;
 use super::{Call, STATE, operations};
 use crate::gate::operation::{Action, report_event};
 use crate::gate::stream_memory::Memory;
@@ -72,6 +73,7 @@ impl HandOver {
             // An earlier attempt may have failed.
             Self::OnceRoutine => {
                 super::past::once_begins(first);
+                call.note_initialiser(first, true);
                 Action::FindsOnceDone(clock_at(first as usize)).report();
             }
             Self::Stream(_, memory) => {
@@ -97,6 +99,7 @@ impl HandOver {
             }
             // `getenv` does not take libc's lock, so it races with any change.
             Self::ChangesEnvironment => Action::Writes(super::environ_address() as usize, size_of::<usize>()).report(),
+            Self::Once if call.may_wait_for_routine => call.request(Kind::OnceDone, first, Patience::Forever),
             Self::Once | Self::Loads | Self::LoaderLock(_) => {}
         }
     }
@@ -107,9 +110,15 @@ impl HandOver {
         match self {
             Self::Once if result.is_some() => {
                 super::past::once_returns(first);
+                if call.may_wait_for_routine {
+                    call.note_initialiser(first, false);
+                }
                 Action::FindsOnceDone(clock_at(first as usize)).report();
             }
-            Self::OnceRoutine => operations::event(Kind::OnceDone, first),
+            Self::OnceRoutine => {
+                call.note_initialiser(first, false);
+                operations::event(Kind::OnceDone, first);
+            }
             Self::Stream(_, memory) if let Some(result) = result => {
                 memory.inspect(|memory| memory.ends([first, second, third].map(|word| word as usize), result as usize));
                 self.stream(call).inspect(|stream| stream.unlock());
@@ -118,6 +127,14 @@ impl HandOver {
             _ => {}
         }
     }
+}
+
+/// Whether the routine of the `pthread_once_t` at `address` has ended. glibc and musl mark that alike.
+pub(super) fn is_once_done(address: u64) -> bool {
+    const DONE: u32 = 2;
+    let mut word = [0; size_of::<u32>()];
+    read_own_memory(address, &mut word);
+    u32::from_ne_bytes(word) == DONE
 }
 
 /// The address of libc's variable `environ`.

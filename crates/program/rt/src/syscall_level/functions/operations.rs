@@ -94,7 +94,7 @@ impl Call {
         }
     }
 
-    fn request(&self, kind: Kind, object: u64, patience: Patience) {
+    pub(super) fn request(&self, kind: Kind, object: u64, patience: Patience) {
         let wait = if patience == Patience::Forever { Wait::Forever } else { Wait::MayFail };
         let details = || self.details(kind, object, wait);
         Operation { kind, object: object as usize, pc: self.returns_to as usize, details }.requested();
@@ -109,6 +109,13 @@ impl Call {
             Details { is_fresh, ..details }
         };
         Operation { kind, object: object as usize, pc: self.returns_to as usize, details }.completed();
+    }
+
+    /// Ends a wait for the routine of `pthread_once`, and says whether the calling thread `runs` it from now on.
+    pub(super) fn note_initialiser(&self, object: u64, runs: bool) {
+        locks::waits_no_longer();
+        let details = || Details { count: runs.into(), ..Details::default() };
+        Operation { kind: Kind::OnceDone, object: object as usize, pc: self.returns_to as usize, details }.completed();
     }
 
     /// Whether the function will fail, because the calling thread does not own `mutex`.

@@ -35,6 +35,11 @@ pub(crate) fn is_entry(ip: u64) -> bool {
     may_be_in(&(ip..ip + 1)) && STATE.lock().symbols.entry_at(ip).is_some_and(|(function, _)| is_point(function))
 }
 
+/// Whether a wait on a condition variable begins at `ip`.
+pub(crate) fn is_condition_wait(ip: u64) -> bool {
+    are_wanted() && matches!(STATE.lock().symbols.entry_at(ip), Some((Function::ConditionWait(_), _)))
+}
+
 /// Whether `ip` is in a libc whose functions have their points at their entries.
 pub(crate) fn is_inside(ip: u64) -> bool {
     are_wanted() && {
