@@ -76,15 +76,6 @@ pub fn check(varies: bool, command: impl Fn(&Path) -> Vec<String>) -> String {
     printed
 }
 
-/// Like [`check`], only by default. For a program that synchronises in ways which the sync level does not order.
-pub fn check_in_turns(varies: bool, command: impl Fn(&Path) -> Vec<String>) -> String {
-    let scratch = tempfile::tempdir().expect("a folder");
-    let words = command(scratch.path());
-    let (printed, differ) = record_and_replay_repeatedly("serial", varies, &[], &words, scratch.path());
-    assert!(!varies || differ, "{words:?} printed the same in all recordings");
-    printed
-}
-
 /// Records and replays `command` at the sync level. No replay may fall back to strict timestamp order: neither the first, nor those that
 /// use the derived order.
 pub fn check_without_retry(command: impl Fn(&Path) -> Vec<String>) {

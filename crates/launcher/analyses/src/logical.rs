@@ -63,7 +63,10 @@ pub fn code_of(replayer: &Replayer, mappings: &[Mapping]) -> Vec<RawModule> {
 /// The ids that a core file gives to the threads of `halt`. Those that libc has in such a replay suit gdb. But `jhsdb` knows
 /// a thread by what `gettid` has returned to it.
 pub(crate) fn identity(recording: &Recording, halt: &Halt) -> Identity {
-    let has_java = halt.memory.file_named(relive_languages::JAVA_LIBRARY).is_some();
+    let process = halt.threads.first().and_then(|thread| recording.process_of(thread.index));
+    // At the syscall level libc has the recorded ids, and a record of `gettid` names a new thread.
+    let is_preloaded = process.is_none_or(|process| !recording.is_at_syscall_level(process.index));
+    let has_java = is_preloaded && halt.memory.file_named(relive_languages::JAVA_LIBRARY).is_some();
     let asked = |index: u32| {
         recording.thread(index)?.entries().find_map(|entry| match entry.record {
             Record::Call { number, result, .. } if usize::from(number) == GETTID => result.try_into().ok(),
@@ -75,7 +78,6 @@ pub(crate) fn identity(recording: &Recording, halt: &Halt) -> Identity {
             .or_else(|| id_in_glibc(halt, index))
             .unwrap_or(FIRST_FIXED_TID + index)
     };
-    let process = halt.threads.first().and_then(|thread| recording.process_of(thread.index));
     Identity {
         command: String::new(),
         thread_ids: halt.threads.iter().map(|thread| id(thread.index)).collect(),

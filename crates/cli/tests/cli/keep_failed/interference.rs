@@ -103,7 +103,11 @@ fn a_child_with_a_preloaded_sanitizer_has_its_leak_check() {
     let site = Site::new();
     site.run("gcc -pthread -DLEAKS -o leaks \"$GUESTS\"/verdicts/builds/test.c").expect_code(0);
     let test = "env LD_PRELOAD=$(gcc -print-file-name=liblsan.so) ./leaks fail";
-    expect_message(&site.run(&format!("{KEEP} {test}")).expect_code(23), &["leaks is not recorded", "leak check"]);
+    expect_message(&site.run(&format!("{KEEP} {test}")).expect_code(23), &["kept the trace"]);
+    let replayed = site.run("relive replay").expect_code(23);
+    assert!(replayed.stderr.contains("LeakSanitizer: detected memory leaks"), "{}", replayed.stderr);
+    let parallel = site.run(&format!("{KEEP} --level sync {test}")).expect_code(23);
+    expect_message(&parallel, &["leaks is not recorded", "leak check"]);
 }
 
 #[test]

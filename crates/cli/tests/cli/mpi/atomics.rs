@@ -56,11 +56,11 @@ fn atomics_of_fortran_replay() {
 fn one_rank_says_why_plain_moves_may_not_be_ordered() {
     let record = "relive record --order-only -o T -- $MPIRUN -n 2 ./guest";
     let bare = built(Mpi::Mpich, "gcc", "-O2").run(record).expect_code(0);
-    expect_message(&bare, &["guest has code without debug information", "`omp atomic read`", "--level serial"]);
+    expect_message(&bare, &["guest has code without debug information", "`omp atomic read`", "leave out --order-only"]);
     assert_eq!(messages(&bare).len(), 2, "{}", bare.stderr);
     let site = built(Mpi::Mpich, "gcc", "-g -O2");
     for (change, reason) in [("touch -d tomorrow", "is older than one of its source"), ("rm", "has a source file")] {
         let recorded = site.run(&format!("rm -rf T; {change} atomics_library.c; {record}")).expect_code(0);
-        expect_message(&recorded, &[&format!("libatomics.so {reason}"), "--level serial"]);
+        expect_message(&recorded, &[&format!("libatomics.so {reason}"), "leave out --order-only"]);
     }
 }

@@ -1,7 +1,7 @@
 //! Asks the policy what a recorded thread does at a stop.
 
 use super::{
-    HANDLER_TICKS_MAX, Queue, code, has_arrived_signal, has_rival, policy, positioned, request_stop, script,
+    HANDLER_TICKS_MAX, Queue, code, crowding, has_arrived_signal, has_rival, policy, positioned, request_stop, script,
     start_slice,
 };
 use crate::scheduler::delaying::{self, Next};
@@ -119,6 +119,9 @@ pub(super) fn decide_when_due(thread: &Thread, context: &Context) -> Decision {
         state.is_alone.set(!has_rival(thread));
         if !state.is_unrepeatable.get() && !state.is_alone.get() {
             thread.serial.recording.follow(policy::at_slice_end());
+            if state.slice.get().is_over(now) && !policy::is_chaotic() {
+                crowding::slice_ends(thread);
+            }
         }
         start_slice(thread);
     }

@@ -1,9 +1,7 @@
 //! What a recorded thread does when the translator stops it.
 
 use super::deciding::{decide_at_point, decide_when_due, delay_stores, polls, takes_point};
-use super::{
-    TICKS_PER_POINT, crowding, has_arrived_signal, has_rival, may_be_stalled, set_budget, start_slice, switch,
-};
+use super::{TICKS_PER_POINT, has_arrived_signal, has_rival, may_be_stalled, set_budget, start_slice, switch};
 use crate::scheduler::{code, debugger, direct, holds, log, marks, perturbation, policy, position, script, stalls};
 use crate::state::thread::Thread;
 use crate::state::{control, level};
@@ -63,9 +61,6 @@ pub(in crate::scheduler) fn stop(thread: &Thread, context: &mut Context, cause: 
         if is_scripted || !is_spinning {
             script::preempts(thread, ip, None);
             policy::preempts(state.member.get());
-        }
-        if !is_spinning && state.slice.get().is_over(thread.serial.progress().ticks()) && !policy::is_chaotic() {
-            crowding::slice_ends(thread);
         }
         let run = state.last_run.get();
         switch(thread, decision, Entry::Preempt(position(thread), ip));

@@ -163,7 +163,7 @@ impl Symbols {
             has_allocator |= name == b"malloc" || allocators::MARKERS.contains(&name);
             let name = str::from_utf8(name).unwrap_or_default();
             let allocator = if of_allocators.is_empty() { None } else { allocators::Function::named(name) };
-            let hand_over = if has_hand_overs { HandOver::named(name) } else { None };
+            let hand_over = HandOver::named(name).filter(|&function| has_hand_overs || function == HandOver::Once);
             let function = hand_over.map(Function::HandOver).or(Function::named(name));
             found.extend(function.or(allocator.map(Function::Allocator)).map(|it| (address, it)));
         });
