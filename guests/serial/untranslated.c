@@ -92,6 +92,17 @@ static void block_everything(void) {
     printf("handled %d\n", handled);
 }
 
+// A shell waits for its children like this.
+static void suspend_with_everything_blocked(void) {
+    sigset_t all, none;
+    sigfillset(&all);
+    sigemptyset(&none);
+    sigprocmask(SIG_SETMASK, &all, 0);
+    raise(SIGUSR1);
+    sigsuspend(&none);
+    printf("handled %d\n", handled);
+}
+
 static void *nothing(void *it) { return it; }
 
 static void read_the_counter(int times) {
@@ -122,6 +133,7 @@ int main(int count, char **words) {
     if (!strcmp(name, "killed")) be_killed();
     if (!strcmp(name, "waits")) test_and_wait();
     if (!strcmp(name, "blocks")) block_everything();
+    if (!strcmp(name, "suspends")) suspend_with_everything_blocked();
     if (!strcmp(name, "few")) read_the_counter(10);
     if (!strcmp(name, "many")) read_the_counter(10000);
     if (!strcmp(name, "dense")) call_densely();

@@ -54,6 +54,12 @@ fn a_signal_in_a_loop_without_calls_comes_in_the_same_round() {
     }
 }
 
+#[test]
+fn the_signal_that_ends_sigsuspend_is_handled_under_its_mask() {
+    let (recorded, translated) = record(&with_program(), "suspends");
+    assert!(recorded.stdout.starts_with("handled 10\n") && translated == Translated::Never, "{recorded:?}");
+}
+
 #[test(full)]
 fn the_analyses_find_that_round_too() {
     needs::GDB.require();
