@@ -34,7 +34,8 @@ fn always_replays(site: &Site, command: &str) {
         let recorded = replays(site, &format!("-- {command}")).expect_code(0);
         assert!(!recorded.stdout.is_empty() && !recorded.stderr.contains("relive: "), "{}", recorded.stderr);
         expect(site, "relive ps t", 0, &["syscall level"]);
-        let packed = "relive pack t -o pack >&2 && rm -r t && relive unpack pack t >&2 && rm pack && relive replay t";
+        let packed =
+            "relive pack $KEEP t -o pack >&2 && rm -r t && relive unpack pack t >&2 && rm pack && relive replay t";
         assert_eq!(site.run(packed).expect_code(0).text(), recorded.text());
     }
 }

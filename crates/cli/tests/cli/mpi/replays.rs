@@ -131,15 +131,15 @@ fn numpy_with_its_threads_is_loaded_after_mpi_init() {
     site.write("matrices.py", program);
     // Without -I the listing of the script's folder is an input, which the second trace changes.
     let job = "$MPIRUN -n 3 --bind-to none /usr/bin/python3 -I matrices.py";
-    for (options, trace) in [("--order-only", "O"), ("--level serial", "S")] {
+    for (options, trace) in [("--order-only", "O"), ("", "S")] {
         let recorded = site.run(&format!("relive record {options} -o {trace} -- {job}")).expect_code(0).text();
         assert_eq!(site.run(&format!("relive replay {trace}")).expect_code(0).text(), recorded, "{options}");
     }
-    // The default trace does not promise a replay from its inputs, but it replays on the library.
+    // A parallel trace does not promise a replay from its inputs, but it replays on the library.
     for ranks in ["", "--rank 0", "--rank 0,1,2"] {
         let replay = &format!("relive replay --run-again {ranks} T");
-        let recorded = site.run(&format!("rm -rf T; relive record -o T -- {job}")).expect_code(0);
-        expect_message(&recorded, &["the threads of OpenBLAS run in parallel", "--level serial"]);
+        let recorded = site.run(&format!("rm -rf T; relive record --parallel -o T -- {job}")).expect_code(0);
+        expect_message(&recorded, &["the threads of OpenBLAS run in parallel", "by default they take turns"]);
         assert_eq!(site.run(replay).expect_code(0).text(), recorded.text(), "{replay}");
     }
 }

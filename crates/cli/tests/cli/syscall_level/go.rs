@@ -19,7 +19,9 @@ fn a_test_binary_replays() {
 }
 
 fn go_test_replays(go: &str) {
-    always_replays(&package(&format!("{go} test")), &format!("env -C sample {go} test -v -count=1"));
+    // Go's library has a private key for tests, which `pack` does not pass on unasked.
+    let site = package(&format!("{go} test")).with_variable("KEEP", "--keep-all");
+    always_replays(&site, &format!("env -C sample {go} test -v -count=1"));
 }
 
 #[test(long)]
