@@ -89,3 +89,12 @@ fn threads_that_spin_until_the_last_one_exists_replay_one_at_a_time() {
     succeeds(&sandbox, "$RELIVE record -q --level sync -o trace ./program");
     assert_eq!(succeeds(&sandbox, "$RELIVE replay --one-at-a-time trace").stdout, "all have ended\n");
 }
+
+#[test]
+fn a_vfork_child_outlives_its_process() {
+    let sandbox = with_guest("serial/orphaned_vfork.c");
+    let run = succeeds(&sandbox, "mkfifo fifo; { $RELIVE record -q -o trace ./program; echo $?; : >fifo; } | cat");
+    assert_eq!(run.stdout, "3\nlate\n");
+    assert!(run.stderr.contains("the child goes on unrecorded"), "{run:?}");
+    assert_eq!(shell(&sandbox, "$RELIVE replay trace").status, Some(3));
+}

@@ -50,6 +50,7 @@ pub(crate) fn check_sharers(thread: &Thread) {
 
 /// Called first in a `vfork` child.
 pub(crate) fn vfork_child_begins() {
+    thread::current().serial.recording.child_start.set(progress().ticks());
     perturbation::delay_exec();
 }
 

@@ -1,9 +1,12 @@
-//! Ends the scheduling of a recorded process in which a thread has left the translator.
+//! Ends the scheduling of a recorded process in which a thread has left the translator, or of which only a `vfork` child is left.
 //!
-//! The scheduler no longer sees that thread's futex calls, nor can it end its run, so the others would wait for ever. The
+//! The scheduler no longer sees such a thread's futex calls, nor can it end its run, so the others would wait for ever. The
 //! recording has ended by then. All threads wake up, as futexes allow, and from then on the kernel schedules them.
 
 use super::queue::{self, Queue};
+use crate::state::thread::Thread;
+use crate::state::{control, log};
+use crate::stream::writer;
 use core::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use relive_sys::linux::syscall;
 
@@ -23,4 +26,20 @@ pub(crate) fn leave_scheduler() {
         queue.remove(index);
         queue::ring(&member.bell);
     }
+}
+
+/// Lets the calling `vfork` child go on if its parent has died, because nobody would give it a run.
+pub(super) fn leave_if_orphaned(thread: &Thread) {
+    if thread.vfork.has_parent.load(SeqCst) != 0 {
+        return;
+    }
+    // Its stream belongs to a process whose trace may be sealed by now.
+    writer::go_on_unrecorded(thread);
+    thread.vfork.is_left_out.set(true);
+    leave_scheduler();
+    log::unrecorded(format_args!(
+        "process {} has ended before its vfork child {} executed a program; the child goes on unrecorded",
+        control::pid(),
+        syscall::getpid()
+    ));
 }

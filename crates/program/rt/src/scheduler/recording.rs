@@ -27,7 +27,8 @@ pub(super) use requests::start_points;
 pub(crate) use requests::{request_point, request_point_after_wake, request_point_at_event, request_stop};
 pub(super) use stops::{stop, stop_driven};
 
-/// How often a waiting thread checks that the holder of the shared domain is alive, or that a script still waits.
+/// How often a waiting thread checks that the holder of the shared domain or its `vfork` parent is alive, or that a
+/// script still waits.
 const HOLDER_POLL_NS: u64 = 20_000_000;
 /// A thread yields at every this many `pause` instructions, because what it spins on cannot change meanwhile.
 const PAUSES_PER_YIELD: u32 = 8;
@@ -43,7 +44,7 @@ const LATE_END_FACTOR: u64 = 8;
 /// the most ticks between two stops.
 const ALONE_TICKS_MIN: u64 = 1 << 17;
 const EXACT_INTERVAL: u64 = 1 << 19;
-/// For this many ticks a thread in one of libc's own signal handlers is not preempted.
+/// For this many ticks a thread in one of libc's own signal handlers is not preempted, nor is a `vfork` child.
 const HANDLER_TICKS_MAX: u64 = 1 << 20;
 
 /// Names a run among those of one thread.
@@ -86,6 +87,8 @@ pub(super) struct State {
     is_unrepeatable: Cell<bool>,
     /// The number of ticks when such a handler started.
     handler_start: Cell<Option<u64>>,
+    /// The number of ticks when its last `vfork` child started.
+    pub(super) child_start: Cell<u64>,
     /// It has reached its start routine. A replay creates no thread that libc gives up before that.
     pub(super) is_logged: Cell<bool>,
 }
@@ -120,6 +123,7 @@ impl State {
         is_at_point: Cell::new(false),
         is_unrepeatable: Cell::new(false),
         handler_start: Cell::new(None),
+        child_start: Cell::new(0),
         is_logged: Cell::new(true),
     };
 
@@ -237,6 +241,10 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
         let has_signal = unsafe { relive_dbi::deferred_signal() }.is_some();
         let left = deadline.map(Deadline::nanoseconds_left);
         let ends_wait = has_signal || left == Some(0);
+        let is_vfork_child = thread.vfork.is_running();
+        if is_vfork_child && !leaving::has_left() {
+            leaving::leave_if_orphaned(thread);
+        }
         let mut queue = Queue::lock(thread.tid.get());
         if leaving::has_left() {
             progress.interrupt.store(null_mut(), Relaxed);
@@ -259,7 +267,7 @@ pub(super) fn await_run(thread: &Thread, deadline: Option<Deadline>) -> Wake {
             script::run_begins(thread, has_woken_itself);
             return wake;
         }
-        let poll = (queue.needs_timeout() || script::is_followed()).then_some(HOLDER_POLL_NS);
+        let poll = (queue.needs_timeout() || is_vfork_child || script::is_followed()).then_some(HOLDER_POLL_NS);
         drop(queue);
         let timeout = if still_waits { left.into_iter().chain(poll).min() } else { poll };
         has_slept_long = debugger::sleep(Some(thread), &own.bell, bell, timeout);

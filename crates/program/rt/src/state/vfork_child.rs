@@ -17,6 +17,10 @@ const LOW_DESCRIPTORS: usize = 64;
 pub struct VforkChild {
     is_running: Cell<bool>,
     is_parent_traced: Cell<bool>,
+    /// In a recording the kernel clears this word when the parent thread dies (`set_tid_address`).
+    pub(crate) has_parent: AtomicU32,
+    /// The child has outlived its parent without a run, so nothing more of it is recorded.
+    pub(crate) is_left_out: Cell<bool>,
     /// Who the child is. Its id is 0 until it runs.
     pub(crate) identity: Cell<Identity>,
     /// The id that the program sees.
@@ -31,6 +35,8 @@ impl Default for VforkChild {
         Self {
             is_running: Cell::new(false),
             is_parent_traced: Cell::new(false),
+            has_parent: AtomicU32::new(1),
+            is_left_out: Cell::new(false),
             identity: Cell::default(),
             recorded_pid: Cell::new(0),
             outputs,

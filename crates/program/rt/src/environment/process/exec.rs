@@ -130,7 +130,7 @@ unsafe fn record(
             && (is_found || loses_filter)
         {
             let found = match (scratch.is_static, scratch.is_go) {
-                _ if chunk::is_lost() => Err(Obstacle::ParentLost),
+                _ if chunk::is_lost() || thread.vfork.is_left_out.get() => Err(Obstacle::ParentLost),
                 _ if loses_filter => Err(Obstacle::Filter),
                 _ if let Some(obstacle) = unfit => Err(obstacle),
                 (0, 0) => reach::find_stage0(CStr::from_ptr(handover.starter), control),

@@ -105,7 +105,7 @@ fn begin(thread: &Thread, stack_left_at: usize, mask: Option<u64>, pidfd_address
         has_deferred_signal: tls::get::<{ tls::SLOW_PATH }>() & slow_path::SIGNAL != 0,
         recorded_tid: thread.recorded_tid.get(),
         filter: thread.filter.get(),
-        tid_address: keep_tid(),
+        tid_address: keep_tid(thread),
     };
     let suspended = SUSPENDED.of(thread);
     suspended.parent.set(parent);
@@ -120,15 +120,16 @@ fn begin(thread: &Thread, stack_left_at: usize, mask: Option<u64>, pidfd_address
 }
 
 /// Keeps the kernel from clearing libc's id of the calling thread, should that be killed while its child runs. The child uses that id
-/// when an interceptor looks its function up, and could then not release the dynamic loader's lock.
-fn keep_tid() -> Option<usize> {
+/// when an interceptor looks its function up, and could then not release the dynamic loader's lock. The kernel tells the child
+/// of that death instead.
+fn keep_tid(thread: &Thread) -> Option<usize> {
     let address = (control::mode() == Mode::Record).then(thread_copy::tid_address).flatten()?;
-    set_tid_address(0);
+    set_tid_address(thread.vfork.has_parent.as_ptr().addr());
     Some(address)
 }
 
 fn set_tid_address(address: usize) {
-    // SAFETY: the address is null, or the one that the kernel had for this thread.
+    // SAFETY: the address lies in the thread's state, or is the one that the kernel had for this thread.
     unsafe { syscall::syscall6(SET_TID_ADDRESS, address, 0, 0, 0, 0, 0) };
 }
 

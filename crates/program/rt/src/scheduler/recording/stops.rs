@@ -1,7 +1,9 @@
 //! What a recorded thread does when the translator stops it.
 
 use super::deciding::{decide_at_point, decide_when_due, delay_stores, polls, takes_point};
-use super::{TICKS_PER_POINT, has_arrived_signal, has_rival, may_be_stalled, set_budget, start_slice, switch};
+use super::{
+    HANDLER_TICKS_MAX, TICKS_PER_POINT, has_arrived_signal, has_rival, may_be_stalled, set_budget, start_slice, switch,
+};
 use crate::scheduler::{code, debugger, direct, holds, log, marks, perturbation, policy, position, script, stalls};
 use crate::state::thread::Thread;
 use crate::state::{control, level};
@@ -47,6 +49,8 @@ pub(in crate::scheduler) fn stop(thread: &Thread, context: &mut Context, cause: 
     }
     if is_scripted || is_spinning {
         decision = Decision::Yield;
+    } else if is_about_to_execute(thread) {
+        decision = Decision::Continue;
     } else if decision == Decision::Continue && cause == Cause::Due && marks::is_due() {
         decision = Decision::Offer;
     }
@@ -76,6 +80,12 @@ pub(in crate::scheduler) fn stop(thread: &Thread, context: &mut Context, cause: 
     }
     send_positioned_signal(thread, ip);
     go_on(thread, context, cause, is_new)
+}
+
+/// Whether this is a young `vfork` child. If its process ended while it waited for a run, its program would not be recorded.
+fn is_about_to_execute(thread: &Thread) -> bool {
+    let age = thread.serial.progress().ticks().saturating_sub(thread.serial.recording.child_start.get());
+    thread.vfork.is_running() && age < HANDLER_TICKS_MAX
 }
 
 /// Ends a stop: the thread may wake spuriously or get a signal.
