@@ -17,8 +17,8 @@ use relive_debuginfo::printable::printable_json;
 use relive_dump::describe;
 use relive_processes::program::final_obstacle;
 use relive_processes::restrictions::AddressSpaceLimit;
-use relive_race_reports::raw::Certainty;
 use relive_race_reports::raw::RawUnobserved;
+use relive_race_reports::raw::{AccessKind, Certainty, RaceKind};
 use relive_race_reports::{Options, Report, Style, Suppressions, Verdict, rule_file, sarif};
 use relive_session::replay::divergence::Report as DivergenceReport;
 use relive_session::replay::{Allow, OUT_OF_TIME, Replayer};
@@ -82,9 +82,14 @@ pub(crate) fn first_race(replayer: &Replayer, diverged: &DivergenceReport, setti
     if diverged.stuck_spin.is_some() {
         return None;
     }
-    let report = quick_report(replayer.folder(), settings)?;
+    let mut report = quick_report(replayer.folder(), settings)?;
     // A later race, or one that may be an atomic access, can be an effect of the divergence or no race at all.
-    report.races.first().filter(|race| race.certainty == Certainty::Certain).map(relive_race_reports::text::headline)
+    let race = report.races.first_mut().filter(|race| race.certainty == Certainty::Certain)?;
+    // Which access comes first differs from one replay to the next.
+    if race.kind == RaceKind::Data {
+        race.accesses.sort_by_key(|access| matches!(access.kind, AccessKind::Read | AccessKind::AtomicRead));
+    }
+    Some(relive_race_reports::text::headline(race))
 }
 
 /// The races that the detector finds in the trace in `folder` within a few seconds. A long recording gets no report.
