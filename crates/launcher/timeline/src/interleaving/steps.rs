@@ -9,7 +9,7 @@ use crate::source::Replay;
 use crate::text::printable;
 use relive_eventlog::Op;
 use relive_languages::Language;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// An access, an operation on a synchronisation object, a switch or a crash.
@@ -77,6 +77,50 @@ pub(super) fn verb(op: Op) -> Option<&'static str> {
     })
 }
 
+/// Puts the steps in order. An operation stands where its thread has asked for it.
+#[derive(Default)]
+struct Order {
+    all: Vec<Step>,
+    /// For each thread, the index of the operation that it waits for.
+    requests: BTreeMap<u32, usize>,
+    /// The operations at whose entries their threads were preempted. The log has the entry before that switch.
+    postponed: BTreeMap<u32, Step>,
+    held: BTreeSet<u64>,
+}
+
+impl Order {
+    fn add(&mut self, step: Step, is_request: bool) {
+        let thread = step.thread;
+        if step.op == Op::Switch {
+            if step.detail != 0 && self.requests.get(&thread).is_some_and(|index| index + 1 == self.all.len()) {
+                self.requests.remove(&thread);
+                self.postponed.extend(self.all.pop().map(|request| (thread, request)));
+            }
+        } else if is_request {
+            self.requests.insert(thread, self.all.len());
+        } else if !step.is_access() && step.op != Op::Crash {
+            if step.op == Op::Lock {
+                self.held.insert(step.bytes.start);
+            }
+            if self.requests.remove(&thread).is_some() {
+                return;
+            }
+            return self.all.push(self.postponed.remove(&thread).unwrap_or(step));
+        }
+        self.all.push(step);
+    }
+
+    /// A postponed operation that has not completed blocks, unless the run ended before its thread went on.
+    fn finish(&mut self) {
+        let has_crashed = self.all.iter().any(|step| step.op == Op::Crash);
+        for step in std::mem::take(&mut self.postponed).into_values() {
+            if !has_crashed && (step.op != Op::Lock || self.held.contains(&step.bytes.start)) {
+                self.add(step, true);
+            }
+        }
+    }
+}
+
 /// The steps of one run, in their order.
 #[derive(Default)]
 pub struct Steps {
@@ -106,15 +150,13 @@ impl Steps {
         let threads = replay.threads.iter().filter(|(_, thread)| thread.process == process);
         let threads: BTreeMap<u32, String> = threads.map(|(&index, thread)| (index, thread.name.clone())).collect();
         let mut names = Names::default();
-        let mut all = Vec::new();
-        let mut calls = Calls::default();
-        let (mut requests, mut given_names) = (BTreeMap::new(), BTreeMap::new());
+        let (mut order, mut calls, mut given_names) = (Order::default(), Calls::default(), BTreeMap::new());
         let mut records = Merge::new(&replay.log);
         while let Some((thread, record)) = records.next()? {
             if !threads.contains_key(&thread) {
                 continue;
             }
-            calls.add(thread, &record, all.len());
+            calls.add(thread, &record, order.all.len());
             let site = names.site(process, record.site);
             let size = match record.op {
                 Op::Site => {
@@ -131,16 +173,15 @@ impl Steps {
                 }
                 Op::Read | Op::Write | Op::Free => record.key,
                 Op::Switch | Op::Crash => 0,
-                op if verb(op).is_none() => continue,
-                _ if record.is_request => {
-                    requests.insert(thread, all.len());
-                    1
+                Op::Unlock => {
+                    order.held.remove(&record.object);
+                    continue;
                 }
-                _ if requests.remove(&thread).is_some() => continue,
+                op if verb(op).is_none() => continue,
                 _ => 1,
             };
             let bytes = record.object..record.object.saturating_add(size);
-            all.push(Step {
+            let step = Step {
                 thread,
                 actor: thread,
                 at: Instant::of(record.payload),
@@ -149,13 +190,15 @@ impl Steps {
                 detail: record.detail,
                 site,
                 events: record.events,
-            });
+            };
+            order.add(step, record.is_request);
         }
         names.resolve();
         let has_virtual_machine = names.leave_out_virtual_machine(process);
         let mut steps = Self { names, process, threads, given_names, calls, has_virtual_machine, ..Self::default() };
-        steps.replace(all);
-        steps.blocked = requests.into_values().collect();
+        order.finish();
+        steps.replace(order.all);
+        steps.blocked = order.requests.into_values().collect();
         Ok(steps)
     }
 

@@ -131,8 +131,8 @@ pub(super) fn after_stop(thread: &Thread, context: &Context) {
     if stops_left == 0 || !is_on() || !thread.serial.is_new_stop(context.ip) {
         return;
     }
-    // The observed function reports its operation. Its own accesses would only bury that.
-    if !functions::is_inside() {
+    // The observed function reports its operation. Its own accesses would only bury that, as would those of lazy binding.
+    if !functions::is_inside() && !functions::is_in_loader(context.ip) {
         Action::Executes(context).report();
     }
     STOPS_LEFT.store(stops_left - 1, Relaxed);

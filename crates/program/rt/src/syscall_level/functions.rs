@@ -400,6 +400,11 @@ pub(crate) fn has_musl() -> bool {
     level::is_syscall_level() && !STATE.lock().symbols.has_glibc()
 }
 
+/// Whether `ip` is in the dynamic loader.
+pub(crate) fn is_in_loader(ip: u64) -> bool {
+    is_on() && STATE.lock().symbols.is_in_loader(ip)
+}
+
 /// Whether both addresses are in the code of one file.
 pub(crate) fn are_in_one_file(one: u64, other: u64) -> bool {
     STATE.lock().symbols.are_in_one_file(one, other)
