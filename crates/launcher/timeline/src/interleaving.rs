@@ -231,13 +231,13 @@ fn ranked(runs: &[Steps; 2], decisive: usize, on_memory: bool) -> Vec<(usize, (W
 
 /// If some of the `conflicts` are seen to matter, keeps the nearest of those, and the ones that mislead the delayed thread.
 /// A near one that the crashing line reads stays too, because its value may have changed and come back in the passing run.
-/// So do the nearest ones at a switch that both runs have: the failure needs that switch, but no value can differ there.
+/// So do the nearest ones on both sides of a switch that the failure needs. They show what the switch has separated.
 fn needed(runs: &[Steps; 2], mut conflicts: Vec<(usize, (Window, Range<u64>))>) -> Vec<(usize, (Window, Range<u64>))> {
     let matters = |(_, (window, bytes)): &(usize, (Window, Range<u64>))| window.matters(runs, bytes);
     if let Some(nearest) = conflicts.iter().find(|conflict| matters(conflict)).map(|&(rank, _)| rank) {
         conflicts.retain(|it @ (rank, (window, bytes))| {
             let is_near = *rank == nearest && (matters(it) || runs[0].is_read_at_crash(bytes));
-            is_near || window.misleads(runs, bytes) || *rank == 0 && window.is_common
+            is_near || window.misleads(runs, bytes) || *rank == 0 && (window.is_common || window.is_decisive)
         });
     }
     conflicts

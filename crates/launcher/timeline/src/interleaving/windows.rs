@@ -14,7 +14,7 @@ pub(super) struct Window {
     switch: usize,
     actor: u32,
     /// The passing run has the opposite order from here on.
-    is_decisive: bool,
+    pub(super) is_decisive: bool,
     /// The passing run has the same switch.
     pub(super) is_common: bool,
 }
