@@ -70,6 +70,8 @@ pub(super) struct State {
     /// The number of steps that it still makes before it acts on `postponed`.
     steps_left: Cell<u64>,
     postponed: Cell<Decision>,
+    /// Its stack pointer at the entry of the unlock until whose return it postpones that, or 0.
+    unlock_entry: Cell<u64>,
     pauses: Cell<u32>,
     probes: Cell<Probes>,
     /// How often it has reached a named access.
@@ -114,6 +116,7 @@ impl State {
         slice: Cell::new(Slice::EMPTY),
         steps_left: Cell::new(0),
         postponed: Cell::new(Decision::Yield),
+        unlock_entry: Cell::new(0),
         pauses: Cell::new(0),
         probes: Cell::new(Probes::NEW),
         hits: Cell::new(0),

@@ -7,8 +7,9 @@ use super::{
 use crate::scheduler::delaying::{self, Next};
 use crate::scheduler::{sampling, stalls};
 use crate::state::thread::Thread;
+use crate::upcalls::functions::points;
 use core::sync::atomic::Ordering::Relaxed;
-use relive_dbi::{Cause, Context, Pace};
+use relive_dbi::{Cause, Context, Gpr, Pace};
 use relive_strategy::{Decision, Planned};
 use relive_trace::stalls::Kind;
 
@@ -85,6 +86,20 @@ fn decide_at_synchronisation(thread: &Thread, context: &Context) -> Decision {
         return Decision::Continue;
     }
     state.follow(policy::at_synchronisation(state.member.get(), context))
+}
+
+/// Whether the thread ends the unlock that it is in before it acts on a decision. `is_at_entry` says that this was made here.
+///
+/// A switch before an unlock mostly just blocks the next thread on that lock, so that a failure needs a second one.
+pub(super) fn finishes_unlock(thread: &Thread, context: &Context, is_at_entry: bool) -> bool {
+    /// At one in so many, the thread keeps its lock. Another one may destroy that, or try it.
+    const KEPT_ONE_IN: u64 = 4;
+    let (entry, stack) = (&thread.serial.recording.unlock_entry, context.general[usize::from(Gpr::RSP.number())]);
+    if is_at_entry {
+        let draw = script::mix(policy::chaos().options_seed.load(Relaxed), thread.serial.progress().ticks());
+        entry.set(if points::is_unlock(context.ip) && !draw.is_multiple_of(KEPT_ONE_IN) { stack } else { 0 });
+    }
+    stack <= entry.get()
 }
 
 pub(super) fn decide_at_point(thread: &Thread, context: &Context) -> Decision {

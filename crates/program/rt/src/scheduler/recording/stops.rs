@@ -1,6 +1,6 @@
 //! What a recorded thread does when the translator stops it.
 
-use super::deciding::{decide_at_point, decide_when_due, delay_stores, polls, takes_point};
+use super::deciding::{decide_at_point, decide_when_due, delay_stores, finishes_unlock, polls, takes_point};
 use super::{
     HANDLER_TICKS_MAX, TICKS_PER_POINT, has_arrived_signal, has_rival, may_be_stalled, set_budget, start_slice, switch,
 };
@@ -56,19 +56,16 @@ pub(in crate::scheduler) fn stop(thread: &Thread, context: &mut Context, cause: 
     }
     let must_go_on =
         || code::is_in_libc_retry_loop(ip as usize) || thread.finished.get() && code::may_hold_exit_lock(ip as usize);
-    if decision != Decision::Continue && must_go_on() {
-        decision = thread.serial.recording.follow(Planned { decision, steps: 1 });
+    let is_unlocking = || !is_scripted && finishes_unlock(thread, context, is_point);
+    if decision != Decision::Continue && (must_go_on() || is_unlocking()) {
+        decision = state.follow(Planned { decision, steps: 1 });
+    } else {
+        state.unlock_entry.set(0);
     }
     // A thread that acts on a cancellation reaches the unwinder by another path than in a replay.
     let may_unwind = is_by_point && thread.cancellation.sent.load(Relaxed) && !thread.ending.get();
     if decision != Decision::Continue && !thread.serial.recording.is_unrepeatable.get() && !may_unwind {
-        if is_scripted || !is_spinning {
-            script::preempts(thread, ip, None);
-            policy::preempts(state.member.get());
-        }
-        let run = state.last_run.get();
-        switch(thread, decision, Entry::Preempt(position(thread), ip));
-        marks::count((state.last_run.get() != run).into());
+        preempt(thread, decision, ip, is_scripted || !is_spinning);
     }
     if let Some(kind) = state.stalls.due.take().or(is_point.then_some(Kind::Point))
         && stalls::is_on()
@@ -80,6 +77,18 @@ pub(in crate::scheduler) fn stop(thread: &Thread, context: &mut Context, cause: 
     }
     send_positioned_signal(thread, ip);
     go_on(thread, context, cause, is_new)
+}
+
+/// Ends the thread's run before the instruction at `ip`. A yield of a spinning thread `is_chosen` by nobody.
+fn preempt(thread: &Thread, decision: Decision, ip: u64, is_chosen: bool) {
+    let state = &thread.serial.recording;
+    if is_chosen {
+        script::preempts(thread, ip, None);
+        policy::preempts(state.member.get());
+    }
+    let run = state.last_run.get();
+    switch(thread, decision, Entry::Preempt(position(thread), ip));
+    marks::count((state.last_run.get() != run).into());
 }
 
 /// Whether this is a young `vfork` child. If its process ended while it waited for a run, its program would not be recorded.

@@ -9,6 +9,7 @@ use super::table::Function;
 use crate::state::level;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use relive_order::Kind;
 use relive_sys::linux::syscall::number::FUTEX;
 
 static ARE_WANTED: AtomicBool = AtomicBool::new(false);
@@ -38,6 +39,12 @@ pub(crate) fn is_entry(ip: u64) -> bool {
 /// Whether a wait on a condition variable begins at `ip`.
 pub(crate) fn is_condition_wait(ip: u64) -> bool {
     are_wanted() && matches!(STATE.lock().symbols.entry_at(ip), Some((Function::ConditionWait(_), _)))
+}
+
+/// Whether a function that gives up a lock begins at `ip`.
+pub(crate) fn is_unlock(ip: u64) -> bool {
+    let entry = || STATE.lock().symbols.entry_at(ip);
+    are_wanted() && matches!(entry(), Some((Function::Release(Kind::Unlock | Kind::RwUnlock), _)))
 }
 
 /// Whether `ip` is in a libc whose functions have their points at their entries.
