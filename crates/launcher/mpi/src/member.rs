@@ -1,6 +1,6 @@
 //! Whether this process is a rank of an MPI job, and which variables of its environment belong to the launcher.
 
-use object::read::elf::{Dyn, ElfFile64};
+use object::read::elf::{Dyn, ElfFile64, ElfSymbol64, FileHeader};
 use object::{LittleEndian, Object, ObjectSymbol, ReadCache, elf};
 use relive_processes::launch;
 use relive_processes::procfs::{self, ancestors, variables_of, words_of};
@@ -164,9 +164,12 @@ pub enum Linked {
 pub fn linked(path: &Path, is_rank: bool) -> Linked {
     let inspect = || {
         let cache = ReadCache::new(File::open(path).ok()?);
-        let file = ElfFile64::<LittleEndian, _>::parse(&cache).ok()?;
-        let defines_mpi = || file.symbols().any(|symbol| symbol.is_definition() && symbol.name() == Ok("PMPI_Init"));
-        let sections = file.elf_section_table();
+        let defines_mpi = || {
+            let is_init =
+                |symbol: ElfSymbol64<'_, '_, _, _>| symbol.is_definition() && symbol.name() == Ok("PMPI_Init");
+            ElfFile64::<LittleEndian, _>::parse(&cache).is_ok_and(|file| file.symbols().any(is_init))
+        };
+        let sections = elf::FileHeader64::parse(&cache).ok()?.sections(LittleEndian, &cache).ok()?;
         let is_shared = || {
             let (entries, link) = sections.dynamic(LittleEndian, &cache).ok()??;
             let strings = sections.strings(LittleEndian, &cache, link).ok()?;

@@ -1,7 +1,8 @@
 //! Identifies the program, its libraries and the host for the manifest, and checks later that those files are
 //! unchanged.
 
-use object::{Object, ReadCache};
+use object::read::elf::{FileHeader, ProgramHeader, SectionHeader};
+use object::{LittleEndian, ReadCache, elf};
 use relive_trace::manifest::{Binary, Host, Text};
 use relive_trace::reader::checksum;
 use std::collections::BTreeSet;
@@ -50,8 +51,16 @@ pub fn is_same(recorded: &Binary, path: &Path) -> bool {
 
 fn build_id(file: &File) -> Option<String> {
     let cache = ReadCache::new(file);
-    let parsed = object::File::parse(&cache).ok()?;
-    let id = parsed.build_id().ok().flatten()?;
+    // `object::File` would read all symbols, which takes longer than a short recording.
+    let header = elf::FileHeader64::parse(&cache).ok()?;
+    let sections = header.section_headers(LittleEndian, &cache).ok()?;
+    let segments = if sections.is_empty() { header.program_headers(LittleEndian, &cache).ok()? } else { &[] };
+    let of_sections = sections.iter().filter_map(|section| section.notes(LittleEndian, &cache).ok()?);
+    let of_segments = segments.iter().filter_map(|segment| segment.notes(LittleEndian, &cache).ok()?);
+    let mut notes = of_sections.chain(of_segments).flat_map(|notes| notes.map_while(Result::ok));
+    let id = notes
+        .find(|note| note.name() == elf::ELF_NOTE_GNU && note.n_type(LittleEndian) == elf::NT_GNU_BUILD_ID)?
+        .desc();
     let digits = id.iter().flat_map(|byte| [byte >> 4, byte & 15]);
     digits.map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
