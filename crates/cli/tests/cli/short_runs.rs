@@ -1,4 +1,4 @@
-//! What makes short runs cheap: the launchers that a hunt reuses, and the prelinked runtime.
+//! What makes short runs cheap: the launchers that a hunt reuses, the prelinked runtime, and saved code.
 
 use relive_testing::sandbox::Sandbox;
 
@@ -104,4 +104,41 @@ fn the_runs_of_a_hunt_share_their_code_only_while_it_is_the_same() {
         ));
         assert_eq!(run.stdout, "1212121 7 1\n", "{level}: {}", run.stderr);
     }
+}
+
+#[test]
+fn recordings_share_translated_code_unless_it_is_stale_or_damaged() {
+    let sandbox = Sandbox::new();
+    for (name, step) in [("first", 1), ("second", 2)] {
+        // Each call ends a block. The two programs have the same layout.
+        let source = format!(
+            r#"#include <pthread.h>
+               #include <stdio.h>
+               static volatile int sum;
+               __attribute__((noinline, used)) static void add(void) {{ sum += {step}; }}
+               static void *work(void *unused) {{
+                   __asm__ volatile(".rept 6000; call add; .endr" ::: "rax", "memory");
+                   return unused;
+               }}
+               int main(void) {{
+                   pthread_t thread;
+                   pthread_create(&thread, 0, work, 0);
+                   pthread_join(thread, 0);
+                   printf("%d ", sum);
+               }}"#
+        );
+        sandbox.build(name, &source);
+    }
+    let run = sandbox.shell(
+        r#"set -e
+           twice() { rm -rf t; $RELIVE record -q -o t ./$1; $RELIVE replay t; stat -c %y cache/relive/code/* >> written; }
+           twice first; twice first; twice second
+           for file in cache/relive/code/*; do
+               tr '\0' '\314' < /dev/zero | dd of=$file bs=4096 seek=1 count=8 conv=notrunc iflag=fullblock status=none
+           done
+           stat -c %y cache/relive/code/* >> written
+           twice first; twice first
+           echo $(uniq -c written | cut -c7)"#,
+    );
+    assert_eq!(run.stdout, "6000 6000 6000 6000 12000 12000 6000 6000 6000 6000 3 1 2\n", "{}", run.stderr);
 }

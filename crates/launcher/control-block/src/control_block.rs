@@ -259,6 +259,18 @@ impl ControlBlock {
         self.file.write_all_at(folder.as_os_str().as_bytes(), offset_of!(Control, file_store) as u64)
     }
 
+    /// Lets a process that has translated `blocks_min` blocks keep them in a file whose path begins with `prefix`.
+    ///
+    /// # Errors
+    /// If the control block cannot be written.
+    pub fn save_code_in(&self, prefix: &Path, blocks_min: u32) -> io::Result<()> {
+        if prefix.as_os_str().len() >= FOLDER_BYTES_MAX {
+            return Ok(());
+        }
+        self.control().saved_code.blocks_min.store(blocks_min, std::sync::atomic::Ordering::Relaxed);
+        self.file.write_all_at(prefix.as_os_str().as_bytes(), offset_of!(Control, saved_code.prefix) as u64)
+    }
+
     /// The seconds and nanoseconds that [`Self::set_start`] has stored.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use tempfile::{NamedTempFile, TempDir};
 
@@ -18,6 +18,14 @@ pub const FILE_MODE: u32 = 0o600;
 pub fn create(path: &Path) -> io::Result<()> {
     DirBuilder::new().mode(MODE).create(path)?;
     admit_owner(path, MODE)
+}
+
+/// Whether `path` is a folder into which no other user can put a file.
+pub fn is_private(path: &Path) -> bool {
+    const WRITABLE_BY_OTHERS: u32 = 0o022;
+    fs::symlink_metadata(path).is_ok_and(|found| {
+        found.is_dir() && found.uid() == rustix::process::geteuid().as_raw() && found.mode() & WRITABLE_BY_OTHERS == 0
+    })
 }
 
 /// Some file systems refuse any change of mode, so this changes it only if the umask has locked the owner out.

@@ -12,6 +12,7 @@ mod launching;
 mod memory;
 mod probe;
 pub(crate) mod rank;
+mod saved_code;
 pub(crate) mod schedule_log;
 mod startup;
 mod strategies;
@@ -230,7 +231,7 @@ fn begin(
     }
     shared.control().scheduler.chaos.seed.store(random_seed(), Relaxed);
     options.chaos.inspect(|chaos| chaos.install(shared.control(), manifest.mpi.is_some()));
-    shared.control().scheduler.chaos.is_hunt.store((options.is_for_hunt && manifest.mpi.is_none()).into(), Relaxed);
+    saved_code::offer(options, manifest, &shared).map_err(RecordError::Session)?;
     limits::start(shared.control(), &limits);
     Ok(shared)
 }
@@ -276,6 +277,7 @@ fn record_as(
     manifest.chaos = options.chaos.map(|chaos| chaos.described(shared.control(), ending));
     startup::check_started(&shared, data, (program, runtime), outcome)?;
     scan_cache.save(&shared);
+    saved_code::make_room(runtime, shared.control());
     if options.keeps_only_failure && blocked.poll_termination().is_none() && has_passed(outcome) {
         options.file_store().take_in_new(folder);
         return Ok(summary(&shared, folder, outcome, Ok(Vec::new())));

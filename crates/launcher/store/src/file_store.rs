@@ -95,12 +95,7 @@ impl FileStore {
 
     /// A replay runs the stored files, so no other user may be able to put one there.
     fn is_private(&self) -> bool {
-        const WRITABLE_BY_OTHERS: u32 = 0o022;
-        fs::symlink_metadata(&self.folder).is_ok_and(|found| {
-            found.is_dir()
-                && found.uid() == rustix::process::geteuid().as_raw()
-                && found.mode() & WRITABLE_BY_OTHERS == 0
-        })
+        private_folder::is_private(&self.folder)
     }
 
     fn entries(&self) -> Vec<fs::DirEntry> {

@@ -209,6 +209,8 @@ pub(crate) struct Cache {
     lists: Lists,
     /// The blocks from a saved cache whose code is not mapped yet.
     unmapped: Lists,
+    /// The number of blocks that have come from a saved cache.
+    loaded: usize,
     readable: Readable,
     heats: Heats,
     /// How many times protected pages have been made writable again.
@@ -289,6 +291,7 @@ impl Cache {
             layout: Layout::new(arena)?,
             lists,
             unmapped: Lists::new(arena)?,
+            loaded: 0,
             readable,
             heats: Heats::new(arena)?,
             openings: 0,
@@ -347,6 +350,7 @@ impl Cache {
         self.sources.truncate(0);
         self.lists.clear();
         self.unmapped.clear();
+        self.loaded = 0;
         self.fragments.truncate(0);
         self.exits.truncate(0);
         self.marks.truncate(self.routine_marks);

@@ -79,10 +79,10 @@ pub trait Host: Sync {
     }
 
     /// Opens a file that [`Engine::save_cache`](crate::Engine::save_cache) has written in an earlier process, for which this
-    /// method got the same `key`. Called when the translation of a whole process begins. The engine closes the file.
+    /// method got the same `key`. The engine closes the file.
     ///
-    /// The program runs the code in that file. So it must be whole, and come from the same build of the translator, whose host
-    /// and tool gave the same answers.
+    /// The program runs the code in that file. So it must come from the same build of the translator on the same kind of
+    /// processor, whose host and tool gave the same answers.
     fn open_saved_cache(&self, key: u64) -> Option<u32> {
         let _ = key;
         None

@@ -92,9 +92,11 @@ impl<H: Host, T: Tool> Engine<H, T> {
         self.interpose_handlers();
         self.check_existing_stack();
         self.load_mappings();
-        self.load_cache();
-        // SAFETY: the spill area is attached and fully initialised.
-        unsafe { kernel_boundary::begin(Self::begin_area) };
+        // SAFETY: no thread has entered the cache. The spill area is attached and fully initialised.
+        unsafe {
+            self.load_saved_cache();
+            kernel_boundary::begin(Self::begin_area);
+        }
         Ok(())
     }
 
@@ -115,16 +117,24 @@ impl<H: Host, T: Tool> Engine<H, T> {
         Ok(())
     }
 
-    /// Starts with the cache of an earlier process, if the host has one. Nothing has been translated yet.
-    fn load_cache(&self) {
+    /// Replaces the cache by that of an earlier process, if the host has one.
+    ///
+    /// # Safety
+    /// No thread is in the cache or will return to an address in it.
+    unsafe fn load_saved_cache(&self) {
         let mut cache = self.cache.lock();
         // The suspend word's offset depends on the thread-local variables of the program.
         let suspend_word = self.host.scheduler().and_then(Scheduler::suspend_word).unwrap_or(0);
         let key = syscall::combine_key(cache.key(), suspend_word.cast_unsigned().into());
         if let Some(fd) = self.host.open_saved_cache(key) {
             cache.prepare(&self.host);
-            // SAFETY: no thread has entered the cache, and the host vouches for the file.
-            unsafe { cache.load(&self.host, fd) };
+            // SAFETY: guaranteed by the caller, and the host vouches for the file.
+            unsafe {
+                if cache.block_count() > 0 {
+                    cache.empty();
+                }
+                cache.load(&self.host, fd);
+            }
             syscall::close(fd);
         }
     }
@@ -132,6 +142,11 @@ impl<H: Host, T: Tool> Engine<H, T> {
     /// Whether the program may be able to execute the byte at `address`.
     pub fn may_be_code(&self, address: u64) -> bool {
         self.cache.lock().layout.code_kind(address).is_some()
+    }
+
+    /// The number of blocks that have come from a saved cache, and that of the blocks of files that it has lacked.
+    pub fn loaded_and_new_blocks(&self) -> [usize; 2] {
+        self.cache.lock().loaded_and_new()
     }
 
     /// Writes the cache to the empty file `fd`, for [`Host::open_saved_cache`]. Returns `false` if that fails or would take more

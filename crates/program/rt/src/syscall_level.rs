@@ -252,8 +252,11 @@ impl Kernel for Emulation {
         syscall_dispatch::arm();
         match task.start.get() {
             Start::Image(image) => {
+                if !untranslated::is_on() {
+                    // SAFETY: this is a method of the kernel, in the first thread.
+                    unsafe { dbi::emulator().load_cache() };
+                }
                 direct::image_begins(thread::current());
-
                 // SAFETY: the stack begins with the number of arguments, and their addresses.
                 snapshot::image_starts(unsafe {
                     (1..=*image.stack).map(|index| CStr::from_ptr(*image.stack.add(index) as *const _))

@@ -26,6 +26,7 @@ pub mod flag;
 pub mod flight;
 pub mod rank;
 pub mod redaction;
+pub mod saved_code;
 pub mod scheduler;
 pub mod search;
 mod shared;
@@ -277,6 +278,8 @@ pub struct Control {
     pub locks: debugger::HeldLocks,
     /// The order of racing accesses, for `relive replay --search` and the traces that it has solved.
     pub search: search::Search,
+    /// The files with translated code (recording).
+    pub saved_code: saved_code::SavedCode,
     /// The link to the gdb server. It is the last field, and the only one that a checkpoint does not restore.
     pub gdb: debugger::Link,
 }

@@ -10,7 +10,7 @@ use core::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
 
 /// Multiplier for Fibonacci hashing: odd, and close to 2^64 divided by the golden ratio (Knuth, *The Art of Computer
 /// Programming* 3, 6.4).
-const HASH_MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
+pub(super) const HASH_MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
 /// Number of slots in an empty index.
 const SLOTS_MIN: usize = 1024;
 /// A slot that has never been used.
@@ -59,6 +59,12 @@ impl Index {
     pub(super) fn clear(&mut self) {
         self.all[..2 * self.slot_count].fill(FREE);
         (self.slot_count, self.used) = (SLOTS_MIN, 0);
+    }
+
+    /// Makes an empty index large enough for this many blocks, so that it need not double on the way.
+    pub(super) fn reserve(&mut self, blocks: usize) {
+        assert!(self.used == 0, "only an empty index can change its size in place");
+        self.slot_count = (2 * blocks).next_power_of_two().clamp(self.slot_count, self.all.len() / 2);
     }
 
     /// The probe sequence for `start`.

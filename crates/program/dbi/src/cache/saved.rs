@@ -5,6 +5,7 @@
 //! again, at once or when it has loaded their library.
 
 use super::adding::MANY_BLOCKS;
+use super::find::HASH_MULTIPLIER;
 use super::pages::Lists;
 use super::{Cache, Fragment, NONE};
 use crate::decode::SOURCE_BYTES;
@@ -12,6 +13,9 @@ use crate::host::Host;
 use crate::schedule::Role;
 use core::ops::Range;
 use relive_sys::linux::syscall::{self, combine_key};
+
+/// While a block is adopted, the slot of the one that comes this much later is fetched.
+const PREFETCH_DISTANCE: usize = 8;
 
 /// The start of the file. The memory that [`Cache::parts`] lists follows it.
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,6 +27,8 @@ struct Sizes {
     exits: usize,
     marks: usize,
     sources: usize,
+    /// Of that memory. A crash of the machine can leave a file with holes.
+    checksum: u64,
 }
 
 fn addresses_of(sizes: *const Sizes) -> Range<usize> {
@@ -40,6 +46,26 @@ unsafe fn transfer(call: usize, fd: u32, parts: &[Range<usize>], mut offset: usi
         offset += part.len();
         done.cast_unsigned() == part.len()
     })
+}
+
+/// # Safety
+/// The `parts` are readable.
+unsafe fn checksum(parts: &[Range<usize>]) -> u64 {
+    // Independent lanes hide the latency of the multiplications.
+    let mut lanes = [0u64; 8];
+    let mix = |sum: u64, word: u64| (sum ^ word).wrapping_mul(HASH_MULTIPLIER).rotate_left(29);
+    for part in parts {
+        // SAFETY: guaranteed by the caller.
+        let bytes = unsafe { core::slice::from_raw_parts(part.start as *const u8, part.len()) };
+        let (rows, rest) = bytes.as_chunks::<64>();
+        for row in rows {
+            for (lane, word) in lanes.iter_mut().zip(row.as_chunks().0) {
+                *lane = mix(*lane, u64::from_le_bytes(*word));
+            }
+        }
+        lanes[0] = rest.iter().fold(mix(lanes[0], part.len() as u64), |sum, &byte| mix(sum, byte.into()));
+    }
+    lanes.into_iter().fold(0, mix)
 }
 
 impl Fragment {
@@ -64,6 +90,7 @@ impl Cache {
             exits: self.exits.len(),
             marks: self.marks.len(),
             sources: self.sources.len(),
+            checksum: 0,
         }
     }
 
@@ -75,9 +102,17 @@ impl Cache {
             stubs_and_literals,
             self.fragments.addresses(sizes.fragments)?,
             self.exits.addresses(sizes.exits)?,
-            self.marks.addresses(sizes.marks)?,
+            // A damaged file must not replace the marks of the shared stubs.
+            self.marks.addresses(self.routine_marks)?.end
+                ..self.marks.addresses(sizes.marks.max(self.routine_marks))?.end,
             self.sources.addresses(sizes.sources)?,
         ])
+    }
+
+    /// The number of blocks that were loaded, and that of the blocks of files that have been translated since.
+    pub(crate) fn loaded_and_new(&self) -> [usize; 2] {
+        let is_of_file = |fragment: &&Fragment| fragment.source == NONE && !fragment.flushed;
+        [self.loaded, self.fragments[self.loaded..].iter().filter(is_of_file).count()]
     }
 
     /// Writes the cache to the empty file `fd`, if that takes at most `bytes_max` bytes. Returns whether it has.
@@ -90,8 +125,10 @@ impl Cache {
                 self.fragments[number].source = source.and_then(|bytes| self.save_source(bytes)).unwrap_or(NONE);
             }
         }
-        let sizes = self.sizes();
+        let mut sizes = self.sizes();
         let parts = self.parts(&sizes).expect("a cache has room for what it holds");
+        // SAFETY: the parts are the cache's own memory.
+        sizes.checksum = unsafe { checksum(&parts) };
         let bytes = size_of::<Sizes>() + parts.iter().map(Range::len).sum::<usize>();
         // SAFETY: the calls only read the cache's memory, which nothing changes while the caller holds its lock.
         bytes <= bytes_max
@@ -115,10 +152,10 @@ impl Cache {
         if sizes.fragments >= MANY_BLOCKS as usize {
             self.use_huge_pages();
         }
-        // SAFETY: the parts are the cache's own memory. The caller guarantees that the file has valid elements for them, and
-        // the same marks for the shared stubs.
+        // SAFETY: the parts are the cache's own memory. The caller guarantees that a whole file has valid elements for them.
         unsafe {
-            if !transfer(syscall::number::PREAD64, fd, &parts, size_of::<Sizes>()) {
+            if !transfer(syscall::number::PREAD64, fd, &parts, size_of::<Sizes>()) || checksum(&parts) != sizes.checksum
+            {
                 return false;
             }
             self.fragments.set_length(sizes.fragments);
@@ -126,9 +163,14 @@ impl Cache {
             self.marks.set_length(sizes.marks);
             self.sources.set_length(sizes.sources);
         }
+        self.loaded = sizes.fragments;
         self.space.blocks_end = sizes.blocks_end;
         self.space.literals_end = sizes.literals_end;
+        self.index.reserve(sizes.fragments);
         for number in 0..sizes.fragments as u32 {
+            if let Some(later) = self.fragments.get(number as usize + PREFETCH_DISTANCE) {
+                self.index.prefetch(later.start);
+            }
             self.adopt(host, number);
         }
         true

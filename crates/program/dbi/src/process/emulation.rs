@@ -140,6 +140,9 @@ pub trait Emulator: Sync {
     /// Runs the program in the only thread of the process, whose state is `block`. Returns only on failure.
     unsafe fn start(&'static self, block: &'static ThreadBlock, context: &Context) -> Error;
 
+    /// Replaces the cache by a [saved](Host::open_saved_cache) one, if there is any. The process must have one thread.
+    unsafe fn load_cache(&self);
+
     /// Makes a `clone` with `CLONE_VM` whose child runs beside the caller, from `context`.
     unsafe fn spawn(&self, arguments: &[usize; 5], block: &'static ThreadBlock, context: &Context) -> isize;
 
@@ -194,7 +197,6 @@ impl<H: Host, T: Tool> Emulator for Engine<H, T> {
             return why;
         }
         self.load_mappings();
-        self.load_cache();
         // SAFETY: the area has just been attached, and its `xsave` image describes the initial state.
         unsafe {
             let area = &mut *context_switch::area();
@@ -203,6 +205,11 @@ impl<H: Host, T: Tool> Emulator for Engine<H, T> {
             area.vectors.0[24..28].copy_from_slice(&INITIAL_MXCSR.to_le_bytes());
             kernel_boundary::start_thread()
         }
+    }
+
+    unsafe fn load_cache(&self) {
+        // SAFETY: the only thread is in a method of the kernel, and looks its code up afresh.
+        unsafe { self.load_saved_cache() };
     }
 
     unsafe fn spawn(&self, arguments: &[usize; 5], block: &'static ThreadBlock, context: &Context) -> isize {

@@ -74,12 +74,11 @@ impl Path {
         path
     }
 
-    /// The code cache with this key that the runs of a hunt share. `writer` is 0, or the process that is still writing it.
+    /// The code cache with this key that recordings share. `writer` is 0, or the process that is still writing it.
     pub(crate) fn saved_code(key: u64, writer: u32) -> Self {
-        let control = control::control_block();
+        let prefix = CStr::from_bytes_until_nul(&control::control_block().saved_code.prefix).unwrap_or_default();
         let mut path = Self { bytes: [0; 4200], len: 0 };
-        path.push(&control.folder[..control.folder_len as usize]);
-        for (part, number) in [(&b"/../code-"[..], (key >> 32) as u32), (b"-", key as u32), (b".", writer)] {
+        for (part, number) in [(prefix.to_bytes(), (key >> 32) as u32), (b"-", key as u32), (b".", writer)] {
             path.push(part);
             path.decimal(number, 1);
         }

@@ -21,6 +21,7 @@ use crate::scheduler::{self, direct};
 use crate::state::thread::{self, Thread};
 use crate::state::vfork_child;
 use crate::stream::writer;
+use crate::tools::dbi;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use relive_dbi::{Cause, Context, Fault, Pace};
 use relive_patch::handover::Handover;
@@ -165,6 +166,8 @@ fn anchor(task: &Task, context: &Context) {
             // SAFETY: the record has no data.
             unsafe { writer::append_syscall(thread, TRANSLATION.into(), anchors as isize, &|_| {}) };
             end(task);
+            // SAFETY: anchors lie in methods of the kernel, and the process has had no second thread.
+            unsafe { dbi::emulator().load_cache() };
         }
         if task.block.signal().is_some() {
             scheduler::request_stop(thread);

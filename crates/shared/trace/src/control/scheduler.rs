@@ -238,8 +238,6 @@ pub struct Chaos {
     pub seed: AtomicU64,
     /// Bits of [`option`].
     pub options: AtomicU32,
-    /// Not 0 if the trace lies in the private folder of a hunt, where its runs may leave files for each other.
-    pub is_hunt: AtomicU32,
     /// The seed of the choices that `options` ask for.
     pub options_seed: AtomicU64,
     /// The length of the sleep under [`strategy::DELAYED_ACCESS`].
