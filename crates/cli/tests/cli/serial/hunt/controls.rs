@@ -62,7 +62,7 @@ fn a_test_that_only_runs_first_is_named() {
     let sandbox = Sandbox::new();
     let source = r#"
         #[test] fn a_expects_none() { assert!(std::process::Command::new("printenv").arg("STYLE").output().unwrap().stdout.is_empty()); }
-        #[test] fn b_sets_style() { std::process::Command::new("true").status().unwrap(); std::env::set_var("STYLE", "bold"); }"#;
+        #[test] fn b_sets_style() { std::thread::sleep(std::time::Duration::from_millis(1)); std::env::set_var("STYLE", "bold"); }"#;
     std::fs::write(sandbox.path("t.rs"), source).unwrap();
     let run = shell(&sandbox, "rustc -g --test t.rs && $RELIVE hunt --why --seed 1 --max-stall 0 ./t --test-threads 2");
     assert!(run.status == Some(66) && run.stderr.contains("b_sets_style"), "{run:?}");
