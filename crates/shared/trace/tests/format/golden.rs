@@ -90,6 +90,12 @@ fn a_recording_of_version_21_reads_as_ever() {
     check_environment("v21", 21);
 }
 
+/// Its first process runs untranslated until its first thread.
+#[test]
+fn a_default_recording_of_version_21_reads_as_ever() {
+    check_environment("default21", 21);
+}
+
 #[test]
 fn a_recording_of_version_17_at_the_syscall_level_reads_as_ever() {
     check_environment("syscall17", 17);

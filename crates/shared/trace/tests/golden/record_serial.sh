@@ -1,5 +1,5 @@
 #!/bin/sh
-# Records v1.c at the serial level, as kept in v16/ to v21/. The schedule is adversarial, so that it has preemptions.
+# Records v1.c as kept in v16/ to v21/ and default21/. The schedule is adversarial, so that it has preemptions.
 # usage: record_serial.sh RELIVE NAME [FLAG]. With the compiler flag -static, it made syscall17/.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
