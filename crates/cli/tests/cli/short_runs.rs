@@ -130,7 +130,7 @@ fn recordings_share_translated_code_unless_it_is_stale_or_damaged() {
         sandbox.build(name, &source);
     }
     let run = sandbox.shell(
-        r#"set -e
+        r"set -e
            twice() { rm -rf t; $RELIVE record -q -o t ./$1; $RELIVE replay t; stat -c %y cache/relive/code/* >> written; }
            twice first; twice first; twice second
            for file in cache/relive/code/*; do
@@ -138,7 +138,7 @@ fn recordings_share_translated_code_unless_it_is_stale_or_damaged() {
            done
            stat -c %y cache/relive/code/* >> written
            twice first; twice first
-           echo $(uniq -c written | cut -c7)"#,
+           echo $(uniq -c written | cut -c7)",
     );
     assert_eq!(run.stdout, "6000 6000 6000 6000 12000 12000 6000 6000 6000 6000 3 1 2\n", "{}", run.stderr);
 }
