@@ -10,6 +10,7 @@ use relive_trace::control::saved_code::BYTES_MAX;
 use relive_trace::control::{Control, flag};
 use relive_trace::manifest::Manifest;
 use relive_trace::reader::checksum;
+use std::ffi::OsStr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
@@ -51,8 +52,20 @@ pub(super) fn make_room(runtime: &Runtime, control: &Control) {
     }
 }
 
+/// Whether the runtime gives such names: the hash of [`offer`], the two halves of a key, and the writer.
+fn is_own(name: &OsStr) -> bool {
+    let parts: Vec<_> = name.to_str().unwrap_or_default().split(['-', '.']).collect();
+    matches!(parts[..], [kind, high, low, writer]
+        if kind.len() == 16
+            && u64::from_str_radix(kind, 16).is_ok()
+            && [high, low, writer].iter().all(|number| number.parse::<u32>().is_ok()))
+}
+
 fn keep_newest(folder: &Path, mut room: u64) {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    if !private_folder::is_private(folder) {
+        return;
+    }
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten().filter(|entry| is_own(&entry.file_name()));
     let mut files: Vec<_> = entries.filter_map(|entry| Some((entry.metadata().ok()?, entry.path()))).collect();
     files.sort_by_key(|(file, _)| std::cmp::Reverse(file.atime().max(file.mtime())));
     for (file, path) in files {
@@ -69,15 +82,21 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     #[test]
-    fn the_files_that_were_used_last_stay() {
-        let folder = tempfile::tempdir().unwrap();
-        for (name, written, read) in [("old", 1, 2), ("read lately", 1, 9), ("new", 5, 5)] {
+    fn the_files_that_were_used_last_stay_and_so_do_those_of_the_user() {
+        let folder = super::private_folder::temporary("code").unwrap();
+        let names = ["0123456789abcdef-1-1.0", "0123456789abcdef-1-2.0", "0123456789abcdef-1-3.0", "notes.txt"];
+        for (name, times) in names.into_iter().zip([[1, 2], [1, 9], [5, 5], [0, 0]]) {
             let file = File::create(folder.path().join(name)).unwrap();
             file.set_len(100).unwrap();
-            let [written, read] = [written, read].map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));
+            let [written, read] = times.map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));
             file.set_times(FileTimes::new().set_modified(written).set_accessed(read)).unwrap();
         }
+        let left = || names.map(|name| folder.path().join(name).exists());
+        let link = folder.path().join("link");
+        std::os::unix::fs::symlink(".", &link).unwrap();
+        super::keep_newest(&link, 0);
+        assert_eq!(left(), [true; 4]);
         super::keep_newest(folder.path(), 250);
-        assert_eq!(["old", "read lately", "new"].map(|name| folder.path().join(name).exists()), [false, true, true]);
+        assert_eq!(left(), [false, true, true, true]);
     }
 }
