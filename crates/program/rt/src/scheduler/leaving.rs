@@ -28,7 +28,7 @@ pub(crate) fn leave_scheduler() {
     }
 }
 
-/// Lets the calling `vfork` child go on if its parent has died, because nobody would give it a run.
+/// Lets the calling `vfork` child go on if its parent has died, because no thread is left to schedule it.
 pub(super) fn leave_if_orphaned(thread: &Thread) {
     if thread.vfork.has_parent.load(SeqCst) != 0 {
         return;

@@ -70,7 +70,7 @@ pub(super) struct State {
     /// The number of steps that it still makes before it acts on `postponed`.
     steps_left: Cell<u64>,
     postponed: Cell<Decision>,
-    /// Its stack pointer at the entry of the unlock until whose return it postpones that, or 0.
+    /// If it acts on `postponed` when an unlock returns: its stack pointer at the entry of that call. Otherwise 0.
     unlock_entry: Cell<u64>,
     pauses: Cell<u32>,
     probes: Cell<Probes>,

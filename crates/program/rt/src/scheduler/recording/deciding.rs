@@ -88,7 +88,7 @@ fn decide_at_synchronisation(thread: &Thread, context: &Context) -> Decision {
     state.follow(policy::at_synchronisation(state.member.get(), context))
 }
 
-/// Whether the thread ends the unlock that it is in before it acts on a decision. `is_at_entry` says that this was made here.
+/// Whether a context switch must wait until the thread's unlock has returned. `is_at_entry`: it was decided at this stop.
 ///
 /// A switch before an unlock mostly just blocks the next thread on that lock, so that a failure needs a second one.
 pub(super) fn finishes_unlock(thread: &Thread, context: &Context, is_at_entry: bool) -> bool {

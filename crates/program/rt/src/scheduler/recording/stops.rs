@@ -79,7 +79,7 @@ pub(in crate::scheduler) fn stop(thread: &Thread, context: &mut Context, cause: 
     go_on(thread, context, cause, is_new)
 }
 
-/// Ends the thread's run before the instruction at `ip`. A yield of a spinning thread `is_chosen` by nobody.
+/// Ends the thread's run before the instruction at `ip`. `is_chosen` is false if the thread only yields because it spins.
 fn preempt(thread: &Thread, decision: Decision, ip: u64, is_chosen: bool) {
     let state = &thread.serial.recording;
     if is_chosen {
@@ -91,7 +91,7 @@ fn preempt(thread: &Thread, decision: Decision, ip: u64, is_chosen: bool) {
     marks::count((state.last_run.get() != run).into());
 }
 
-/// Whether this is a young `vfork` child. If its process ended while it waited for a run, its program would not be recorded.
+/// Whether a `vfork` child has just started. If its process ended while it waited for a run, its program would not be recorded.
 fn is_about_to_execute(thread: &Thread) -> bool {
     let age = thread.serial.progress().ticks().saturating_sub(thread.serial.recording.child_start.get());
     thread.vfork.is_running() && age < HANDLER_TICKS_MAX
