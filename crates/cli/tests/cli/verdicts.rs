@@ -2,6 +2,7 @@
 
 mod children;
 mod crashes;
+mod killed_early;
 mod last_writes;
 mod other_output;
 mod released;

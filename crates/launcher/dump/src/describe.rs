@@ -54,7 +54,7 @@ pub fn why_it_ends(recording: &Recording, outcome: Option<Outcome>) -> String {
         _ => None,
     });
     match (stopped, outcome) {
-        (None, Some(Outcome::Exited(_))) if recording.has_empty_file() => {
+        (None, Some(Outcome::Exited(_))) if recording.has_unwritten_process() => {
             "one of its processes had no space for its trace file, or could not open it".to_owned()
         }
         (Some(stop::CLOSED), None) if recording.manifest.outcome.or(recording.manifest.dropped_outcome).is_none() => {

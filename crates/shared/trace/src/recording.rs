@@ -310,7 +310,7 @@ impl Recording {
     pub fn is_broken_off(&self) -> bool {
         let is_own = |reason| !matches!(reason, stop::CLOSED | stop::LIMIT | stop::NO_LAUNCHER);
         self.processes().any(|process| matches!(process.end, End::Stopped { reason, .. } if is_own(reason)))
-            || self.lacks_process() && self.has_empty_file()
+            || self.has_unwritten_process()
     }
 
     /// Whether a process could not begin its trace. One that was killed at its start leaves an empty file too, and an older trace
@@ -319,8 +319,13 @@ impl Recording {
         self.manifest.lost_processes > 0 || self.manifest.quirks().lacks_cut_off && self.has_empty_file()
     }
 
+    /// Whether a process ran although it could not even write the header of its file.
+    pub fn has_unwritten_process(&self) -> bool {
+        self.lacks_process() && self.has_empty_file()
+    }
+
     /// Whether the file of some process has no header.
-    pub fn has_empty_file(&self) -> bool {
+    fn has_empty_file(&self) -> bool {
         self.manifest.files.iter().any(|file| self.process(file.process).is_none())
     }
 

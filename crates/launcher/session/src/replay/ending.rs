@@ -409,7 +409,7 @@ impl Run<'_> {
     /// Whether some process is missing from the trace because there was no space even for its header. A thread that
     /// waits for one of its events waits for ever.
     fn lacks_processes(&self) -> bool {
-        self.replayer.recording().has_empty_file()
+        self.replayer.recording().has_unwritten_process()
     }
 
     fn is_cut(&self) -> bool {

@@ -99,7 +99,7 @@ pub(crate) unsafe fn waited(number: usize, arguments: &[usize; 6], result: isize
             let recorded = result as u32;
             let change = match arguments[1] {
                 // Without a status pointer, assume that the call waited for the child's end.
-                0 if ended_by_itself(recorded) => Change::Exited,
+                0 if has_exited(recorded) => Change::Exited,
                 0 => Change::Killed,
                 address => decode_status(word(address)),
             };
@@ -293,8 +293,10 @@ fn successor(image: u32) -> Option<u32> {
     (image + 1..plan.process_count()).rev().find(is_next)
 }
 
-fn ended_by_itself(recorded: u32) -> bool {
-    last_image(recorded).is_some_and(|image| control::plan().process(image).ends_by_itself())
+/// Whether the child's last image has exited. One that ends in `execve` may have been killed before the next could record.
+fn has_exited(recorded: u32) -> bool {
+    let image = last_image(recorded).map(|image| control::plan().process(image));
+    image.is_some_and(|image| image.end == layout::end::EXITED && image.ends_by_itself())
 }
 
 /// Whether the process with this recorded pid has replayed all its records.

@@ -177,16 +177,17 @@ unsafe fn replay(
     if let Some(error) = replayed::failure_of_exec() {
         return error;
     }
-    replayed::publish_if_done();
     let is_own = vfork_child::is_own_process();
-    // An image that the kernel started directly may still be recorded: through the dynamic loader run as a program.
     if vfork::is_child() && single_replay::is_last_child_absent() {
+        replayed::publish_if_done();
         vfork::end_child();
     }
+    // An image that the kernel started directly may still be recorded: through the dynamic loader run as a program.
     // In format 14, a program that glibc spawned by itself was started without the session.
     if !has_session || scratch.file[0] == 0 && !lifecycle::has_recorded_image(thread) {
         exit_unrecorded(text(&scratch.name), is_own);
     }
+    replayed::publish_if_done();
     if is_own {
         lifecycle::before_exec();
     }
@@ -214,17 +215,17 @@ fn ignore_set_id_bits() {
 /// Ends the process instead of starting a program that could not be recorded. That program would repeat its external
 /// effects, with the privileges of the replaying user. A process that waits for this one gets the recorded status.
 fn exit_unrecorded(name: &CStr, is_own: bool) -> ! {
-    if is_own {
-        lifecycle::wait_for_all();
-    }
     let (id, name) = (syscall::getpid(), name.to_str().unwrap_or("(name is not UTF-8)"));
     log::line(format_args!("process {id}: {name} was not recorded and is not started"));
     log::tell_launcher(format_args!("the program {name}, which was not recorded"));
     control::control_block().left_out.store(id, Ordering::Release);
+    // From here on the parent may kill this process.
+    replayed::publish_if_done();
     if !is_own {
         // This child shares the memory of a process that continues, so it must not run that process's exit handling.
         vfork::end_child();
     }
+    lifecycle::wait_for_all();
     syscall::exit_group(0)
 }
 
