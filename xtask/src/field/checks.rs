@@ -170,8 +170,11 @@ fn result_of(workload: &Workload, steps: &Steps, name: &str) -> Outcome<Vec<u8>>
 }
 
 fn replay(workload: &Workload, steps: &Steps, recorded: &Ended, expected: &[u8]) -> Outcome<Result<Times, Fault>> {
-    let replayed = relive(steps, "replay", &format!("replay {TRACE}"), workload.size.limit())?;
-    let verdict = if replayed.stderr.contains("the recording ends here") {
+    // Only `--verbose` shows an attempt that has diverged.
+    let replayed = relive(steps, "replay", &format!("replay --verbose {TRACE}"), workload.size.limit())?;
+    let verdict = if replayed.status == Some(0) && replayed.stderr.contains(" diverged") {
+        Err(fault("needs a retry", &replayed))
+    } else if replayed.stderr.contains("the recording ends here") {
         Err(fault("ends early", &replayed))
     } else if replayed.status != Some(0) {
         Err(fault("does not replay", &replayed))
@@ -319,6 +322,7 @@ mod tests {
             ("replay*trace) echo wrong;;", "differs silently"),
             ("replay*trace) echo right; exit 125;;", "does not replay"),
             ("replay*trace) echo right; echo the recording ends here >&2;;", "ends early"),
+            ("replay*trace) echo right; echo the first attempt diverged >&2;;", "needs a retry"),
             ("locks*) exit 125;;", "fails"),
             (r"*--gdb*) printf '$1 = 8\n$2 = 8\n';;", "fails"),
             (r#"hunt*) echo '{"passed": 0}';;"#, "no run"),
