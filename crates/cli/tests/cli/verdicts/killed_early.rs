@@ -4,13 +4,13 @@ use relive_testing::site::Site;
 
 fn replays_with(options: &str) {
     let site = Site::new();
-    assert_eq!(site.run("cc -O1 -pthread -o early $GUESTS/verdicts/killed_early.c").code, Some(0));
+    assert_eq!(site.run("cc -O1 -pthread -o early $GUESTS/verdicts/killed_early.c").code, 0);
     for arguments in ["fork 9", "fork 15", "spawn 9", "spawn 15", "vfork 9"] {
         let recorded = site.run(&format!("rm -rf t && relive record -q {options} -o t ./early {arguments}"));
-        assert_eq!((recorded.code, &*recorded.text(), &*recorded.stderr), (Some(0), "all killed\n", ""));
+        assert_eq!((recorded.code, &*recorded.text(), &*recorded.stderr), (0, "all killed\n", ""));
         let replayed = site.run("relive replay t");
         let outcome = (replayed.code, &*replayed.text(), &*replayed.stderr);
-        assert_eq!(outcome, (Some(0), "all killed\n", ""), "{arguments}");
+        assert_eq!(outcome, (0, "all killed\n", ""), "{arguments}");
     }
 }
 
