@@ -16,7 +16,6 @@ mod headers;
 mod marks;
 mod search;
 mod statements;
-mod synchronising;
 
 pub use gap::Gap;
 
@@ -34,10 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The version of the search rules. It is part of the cache file names, so results of other versions are ignored.
-const RULES_VERSION: u32 = 8;
-
-/// The most accesses of a recording up to which it orders the likely ones. The rest of its room is for those that are known.
-const LIKELY_MAX: usize = ACCESSES_MAX / 4 * 3;
+const RULES_VERSION: u32 = 7;
 
 /// The atomic loads and stores of one file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,8 +46,6 @@ pub struct FileAtomics {
     pub certain: usize,
     /// Why there may be others.
     pub gap: Option<Gap>,
-    /// If there may be: the offsets of the other accesses in functions that synchronise.
-    likely: Vec<u64>,
 }
 
 /// A file whose atomic accesses are not all known.
@@ -79,10 +73,8 @@ impl FileAtomics {
         }
         let bytes = fs::read(path).ok()?;
         let file = File::open(path, &bytes, Fetch::IfSetUp)?;
-        let (found, gap) = (file.accesses(), file.gap());
-        let likely =
-            gap.as_ref().map_or_default(|_| file.likely_accesses().difference(&found.offsets).copied().collect());
-        Some(Self { key, offsets: found.offsets.into_iter().collect(), certain: found.certain, gap, likely })
+        let found = file.accesses();
+        Some(Self { key, offsets: found.offsets.into_iter().collect(), certain: found.certain, gap: file.gap() })
     }
 }
 
@@ -143,17 +135,11 @@ impl Declared {
     }
 
     fn in_loaded_file(&self, path: PathBuf) -> Option<FileAtomics> {
-        let mut found = self.in_file(&path)?;
+        let found = self.in_file(&path)?;
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, known)) = loaded.iter().find(|(_, known)| known.key == found.key) {
-            return Some(known.clone());
+        if loaded.iter().all(|(_, known)| known.key != found.key) {
+            loaded.push((path, found.clone()));
         }
-        let taken: usize = loaded.iter().map(|(_, known)| known.offsets.len()).sum();
-        if taken + found.offsets.len() + found.likely.len() <= LIKELY_MAX {
-            found.offsets.append(&mut found.likely);
-            found.offsets.sort_unstable();
-        }
-        loaded.push((path, found.clone()));
         Some(found)
     }
 

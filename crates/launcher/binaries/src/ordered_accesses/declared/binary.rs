@@ -1,10 +1,8 @@
 //! An executable or library as the search for atomic accesses needs it: its functions, and which data can change.
 
-use iced_x86::{Decoder, DecoderOptions, FlowControl, Mnemonic};
 use object::elf::{PF_W, PT_GNU_RELRO, PT_LOAD, ProgramFlags, ProgramType};
 use object::read::elf::ProgramHeader;
-use object::{LittleEndian, Object, ObjectSection, ObjectSymbol, ObjectSymbolTable};
-use object::{RelocationTarget, SectionKind, SymbolKind};
+use object::{LittleEndian, Object, ObjectSection, ObjectSymbol, SectionKind, SymbolKind};
 use relive_debuginfo::locate::listed_functions;
 use relive_debuginfo::names::ElfBytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,34 +63,6 @@ impl<'a> Binary<'a> {
         let all = self.elf.symbols().chain(self.elf.dynamic_symbols());
         let functions = all.filter(|symbol| symbol.kind() == SymbolKind::Text && symbol.is_definition());
         functions.filter_map(|symbol| Some((symbol.name().ok()?, symbol.address())))
-    }
-
-    /// The symbols that the dynamic loader looks up, with the address at which it stores each.
-    pub(super) fn imports(&self) -> impl Iterator<Item = (&'a str, u64)> {
-        let symbols = self.elf.dynamic_symbol_table();
-        self.elf.dynamic_relocations().into_iter().flatten().filter_map(move |(slot, relocation)| {
-            let RelocationTarget::Symbol(index) = relocation.target() else { return None };
-            Some((symbols.as_ref()?.symbol_by_index(index).ok()?.name().ok()?, slot))
-        })
-    }
-
-    /// The address of each stub in the procedure linkage table, and that of the slot through which it jumps.
-    pub(super) fn stubs(&self) -> Vec<(u64, u64)> {
-        let mut stubs = Vec::new();
-        for section in self.elf.sections().filter(|it| it.kind() == SectionKind::Text) {
-            let (Ok(bytes), true) = (section.data(), section.name().is_ok_and(|name| name.contains("plt"))) else {
-                continue;
-            };
-            let mut marked = None;
-            for it in Decoder::with_ip(u64::BITS, bytes, section.address(), DecoderOptions::NONE) {
-                if it.flow_control() == FlowControl::IndirectBranch && it.is_ip_rel_memory_operand() {
-                    stubs.push((marked.take().unwrap_or(it.ip()), it.ip_rel_memory_address()));
-                } else if it.mnemonic() == Mnemonic::Endbr64 {
-                    marked = Some(it.ip());
-                }
-            }
-        }
-        stubs
     }
 
     /// All code but the procedure linkage table, cut wherever the unwind table says that a function begins or ends.

@@ -5,7 +5,6 @@ use super::gap::Gap;
 use super::headers::{Reach, Search};
 use super::marks::{self, Marks, Ranges};
 use super::search::{self, Found, Knowledge, Undescribed};
-use super::synchronising;
 use relive_debuginfo::names::{DEBUG_ROOT, DebugInfo, Language, LineTable, demangle, hex};
 use relive_processes::program_names::Kind;
 use relive_sources::read_source;
@@ -124,11 +123,6 @@ impl<'a> File<'a> {
             }
         };
         search::accesses(&self.binary, &knowledge)
-    }
-
-    /// The further accesses that are worth ordering if [`Self::accesses`] may lack some.
-    pub(super) fn likely_accesses(&self) -> BTreeSet<u64> {
-        if synchronising::calls_openmp(&self.binary) { BTreeSet::new() } else { synchronising::accesses(&self.binary) }
     }
 
     /// Why [`Self::accesses`] may lack some.
