@@ -9,6 +9,8 @@ pub struct Include {
     pub name: String,
     /// How the name is written.
     pub form: Form,
+    /// It is under an `#if` that the command line of the compiler may have made false.
+    pub is_optional: bool,
 }
 
 /// How an `#include` names its header.
@@ -34,6 +36,8 @@ struct Conditional {
     is_skipped: bool,
     /// Nor is any later one.
     is_decided: bool,
+    /// The present branch may or may not be compiled.
+    is_unsure: bool,
 }
 
 /// The value of a condition that only asks for the platform.
@@ -66,6 +70,7 @@ fn follow_conditionals(open: &mut Vec<Conditional>, keyword: &str, condition: &[
     if let Some(last) = open.last_mut() {
         last.is_skipped = last.is_decided || value == Some(false);
         last.is_decided |= value == Some(true);
+        last.is_unsure |= value.is_none();
     }
 }
 
@@ -73,9 +78,18 @@ fn follow_conditionals(open: &mut Vec<Conditional>, keyword: &str, condition: &[
 pub fn includes(tokens: &[Token<'_>]) -> Vec<Include> {
     let mut found = Vec::new();
     let mut open = Vec::new();
+    let mut tested = None;
     for section in sections(tokens) {
         let Some([keyword, operands @ ..]) = after(section, &["#"]) else { continue };
         follow_conditionals(&mut open, keyword.text, operands);
+        let name = operands.iter().find(|it| it.kind == Kind::Name && it.text != "defined").map(|it| it.text);
+        // A branch that begins by defining what it has tested is the guard of a header.
+        if let ("define", Some(guard)) = (keyword.text, open.last_mut())
+            && name == tested
+        {
+            guard.is_unsure = false;
+        }
+        tested = name.filter(|_| keyword.text.starts_with("if"));
         if let ("include" | "include_next", [header, ..]) = (keyword.text, operands)
             && !open.iter().any(|conditional| conditional.is_skipped)
         {
@@ -84,7 +98,8 @@ pub fn includes(tokens: &[Token<'_>]) -> Vec<Include> {
                 Kind::Literal => Form::Searched,
                 Kind::Name | Kind::Mark => Form::Computed,
             };
-            found.push(Include { name: header.text.trim_matches(['"', '<', '>']).to_owned(), form });
+            let is_optional = open.iter().any(|conditional| conditional.is_unsure);
+            found.push(Include { name: header.text.trim_matches(['"', '<', '>']).to_owned(), form, is_optional });
         }
     }
     found

@@ -30,7 +30,7 @@ impl HeaderSearch {
     }
 
     /// The files that `includer` may mean. Empty for a system header outside the folders, and `None` for an unknown one.
-    pub fn find(&mut self, Include { name, form }: &Include, includer: &Path) -> Option<Vec<PathBuf>> {
+    pub fn find(&mut self, Include { name, form, .. }: &Include, includer: &Path) -> Option<Vec<PathBuf>> {
         let within = |folder: &Path| Some(folder.join(name)).filter(|path| path.is_file());
         let beside = includer.parent().and_then(within);
         match (form, &beside) {

@@ -78,7 +78,8 @@ impl<'a> Search<'a> {
             for include in directives::includes(&tokens) {
                 match search.find(&include, &path) {
                     Some(headers) => unread.extend(headers),
-                    None if is_own => missing = missing.or(Some(include.name)),
+                    // A header that is nowhere to be found is most likely absent because nothing needs it.
+                    None if is_own && !include.is_optional => missing = missing.or(Some(include.name)),
                     None => {}
                 }
             }
