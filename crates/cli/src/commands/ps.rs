@@ -55,6 +55,9 @@ fn rows(recording: &Recording, folder: &Path) -> Vec<Row> {
             _ if process.number != image.index => "exec".to_owned(),
             Some(Outcome::Exited(code)) => format!("exit {code}"),
             Some(Outcome::Killed(signal)) => signals::name(signal),
+            None if let Some(signal) = process_tree::sent_to_first(recording, image.index) => {
+                signals::name(signal.into())
+            }
             None => "unfinished".to_owned(),
         },
         syscall_level: recording.is_at_syscall_level(image.index),

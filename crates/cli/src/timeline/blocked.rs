@@ -5,6 +5,7 @@
 use super::TimelineArgs;
 use super::trace::Trace;
 use crate::flags::{Permissions, Trust};
+use crate::progress::ReplayBar;
 use crate::{embedded, message, output};
 use anyhow::Result;
 use relive_analyses::logical;
@@ -100,6 +101,7 @@ pub(super) fn add_logical_threads(timeline: &mut Timeline, folder: &Path, allow:
             let replayer = Replayer::open(&std::fs::canonicalize(folder)?, &embedded::runtime()?, allow)?;
             // Without recorded inputs, another replay would have effects outside.
             let has_inputs = replayer.recording().manifest.environment_recorded;
+            let _shown = ReplayBar::of(&replayer, "replaying to see where the threads waited ", false)?;
             Ok(if has_inputs { logical::at_end(replayer, &process)? } else { None })
         };
         if let Some(threads) = read().map_err(|error| error.to_string()).transpose() {

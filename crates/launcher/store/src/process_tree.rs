@@ -7,7 +7,7 @@
 use relive_processes::launch::supervise::Outcome;
 use relive_trace::compressed::Contents;
 use relive_trace::layout::{NONE, stop};
-use relive_trace::manifest::CutOff;
+use relive_trace::manifest::{self, CutOff};
 use relive_trace::record::{Record, Storage};
 use relive_trace::recording::{End, Process, Recording, inputs_name};
 use relive_trace::stream::ThreadStream;
@@ -288,6 +288,13 @@ fn attempts(process: u32, thread: &ThreadStream) -> BTreeMap<u64, ExecRecord<'_>
         }
     }
     found
+}
+
+/// The signal that has ended the first process, if `image` is its last one. A hunt's own signal says only that it hung.
+pub fn sent_to_first(recording: &Recording, image: u32) -> Option<u8> {
+    let Some(manifest::Outcome::Killed(signal)) = recording.manifest.outcome else { return None };
+    let has_hung = recording.manifest.chaos.as_ref().is_some_and(|chaos| chaos.hang.is_some());
+    (!has_hung && is_of_first_process(recording, recording.process(image)?)).then_some(signal)
 }
 
 #[cfg(test)]

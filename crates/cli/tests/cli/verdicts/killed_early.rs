@@ -23,3 +23,11 @@ fn by_default() {
 fn in_parallel() {
     replays_with("--parallel");
 }
+
+#[test(full)]
+fn ps_names_the_signal_that_has_killed_the_first_process() {
+    let site = Site::new();
+    site.run("relive record -q -o t sh -c 'kill -KILL $$'; true");
+    let listed = site.run("relive ps t").text();
+    assert!(listed.contains("SIGKILL") && !listed.contains("unfinished"), "{listed}");
+}
