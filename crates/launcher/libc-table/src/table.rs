@@ -285,7 +285,7 @@ pub const GROUPS: &[Group] = &[
     group(Ordered, Libc, "runs program code under the loader's lock; entry and exit are ordered", &[
         "dlopen", "dlclose", "dl_iterate_phdr",
     ]),
-    group(Refused, Libc, "a new link-map namespace has its own libc, whose calls are not intercepted", &["dlmopen"]),
+    group(Ordered, Libc, "as dlopen, but a new namespace has its own libc, whose calls are not intercepted", &["dlmopen"]),
     group(Ordered, Libc, "waits for another thread's dlopen to finish; entry and exit are ordered", &[
         "dlsym", "dladdr", "dladdr1", "dlinfo",
     ]),

@@ -121,4 +121,18 @@ quirks! {
     has_vdso_without_sections before 21,
     /// A rank that stores all its messages comes under the scheduler before `MPI_Init`, or never.
     schedules_before_mpi_init before 21,
+    /// `exit` flushes the streams without events, even while other threads use them.
+    leaves_last_flush_to_libc before 21,
+    /// The callback of a `SIGEV_THREAD` timer, and a thread that makes an asynchronous request, start with no signal blocked.
+    unblocks_helper_threads before 21,
+    /// `system` is no cancellation point, and concurrent calls each save and restore the signal actions.
+    simplifies_system before 21,
+    /// A host lookup excludes the others also while it waits for a name server.
+    holds_hosts_in_waits before 21,
+    /// `perror` locks its stream before libc locks the list of streams.
+    locks_stderr_before_list before 21,
+    /// `dlmopen` fails for each namespace but the first.
+    refuses_namespaces before 21,
+    /// `dl_iterate_phdr` is not ordered with `dlopen` and `dlclose`.
+    walks_modules_beside_loader before 21,
 }

@@ -61,6 +61,8 @@ fn cancelled(calls: u32, inside: u64) -> u32 {
 
 /// The call count of a cancellation that acted outside all counted cancellation points.
 const UNKNOWN_CALL: u32 = u32::MAX;
+/// That of one which acted while a host lookup waited.
+const IN_LOOKUP: u32 = u32::MAX - 1;
 
 /// Enters a cancellation point. Returns true in replay if the thread was cancelled here in the recording. The caller
 /// must then call [`cancel_self`].
@@ -245,6 +247,32 @@ pub(crate) unsafe extern "C" fn unwound(frame: *mut Frame) {
     // SAFETY: the frame was passed to `enter`.
     if unsafe { unwinding(frame) } {
         record_cancelled();
+    }
+}
+
+/// Called when a host lookup is unwound in a wait.
+///
+/// # Safety
+/// `frame` must be the frame that is being unwound.
+pub(crate) unsafe fn lookup_unwound(frame: *mut Frame) {
+    let thread = thread::current();
+    // SAFETY: guaranteed by the caller.
+    let is_forced = unsafe { (*frame).result } & FORCED != 0;
+    if mode() != Mode::Record {
+        scheduler::cancellation_unwound(thread);
+    } else if is_forced && !thread.ending.replace(true) {
+        record::note_of_event(Record::Cancelled { calls: IN_LOOKUP });
+        record_cancelled();
+    }
+}
+
+/// Cancels the calling thread if the recording did so in this wait of a lookup. `enable` must enable cancellation.
+pub(crate) fn replay_in_lookup(enable: fn()) {
+    if mode() == Mode::Replay && was_cancelled(IN_LOOKUP) {
+        let act = cancel_self(0);
+        enable();
+        // SAFETY: that is `pthread_testcancel`. The runtime's frames on the way own nothing, as when a system call is cancelled.
+        unsafe { core::mem::transmute::<usize, unsafe extern "C" fn()>(act)() };
     }
 }
 

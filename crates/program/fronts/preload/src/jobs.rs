@@ -224,7 +224,7 @@ impl Locked {
         table.jobs[index] = Some((table.made, job));
         // SAFETY: the attributes are a local default object, and the start routine never unwinds.
         let error = unsafe {
-            let mut detached = attributes(core::ptr::null());
+            let mut detached = attributes(core::ptr::null(), true);
             let at = detached.as_mut_ptr().cast();
             let error = create(at, carry_out_request as *const () as usize, index);
             destroy(at.cast());
@@ -303,7 +303,7 @@ pub(crate) fn send_notification(event: &SigEvent) {
     match event.notify {
         // SAFETY: the attributes and the function come from the program's `sigevent`.
         SIGEV_THREAD => unsafe {
-            let mut own = attributes(event.attributes as *const _);
+            let mut own = attributes(event.attributes as *const _, false);
             let at: *mut c_void = own.as_mut_ptr().cast();
             create(at, event.function, event.value);
             destroy(at.cast());

@@ -6,13 +6,14 @@
 //! after its last user is gone. So each call is ordered as a whole, by an event on entry and one on exit. Without a
 //! recorded environment, replay reads the files itself and nothing is done here.
 //!
-//! Host lookups are serialised, including their network waits. libc would run them concurrently, but its cached data on
-//! interfaces and name servers carries over from one lookup to the next.
+//! Host lookups are serialised, because libc's data on interfaces and name servers carries over from one to the next. They
+//! overlap only while they wait for a name server.
 
 mod preinit;
+mod waiting;
 
 use crate::libc_state::multithreaded_mode;
-use crate::loader::{LOADER, Section};
+use crate::loader::{BESIDE_CONSTRUCTORS, Section};
 use crate::real::Real;
 use crate::variadic::{Call, entry, steps};
 use core::ffi::CStr;
@@ -27,6 +28,7 @@ static TIME_ZONE: Section = Section::new(Internal::Locale);
 static LOCALES: Section = Section::new(Internal::Locale);
 static NAMES: Section = Section::new(Internal::Locale);
 static HOSTS: Section = Section::new(Internal::Locale);
+static HOST_RESULTS: Section = Section::new(Internal::Locale);
 static LOG: Section = Section::new(Internal::Locale);
 
 /// The libc state to which a call needs exclusive access.
@@ -42,6 +44,8 @@ enum Needs {
     /// The host databases. A lookup may go over the network, and neither user lookups nor thread creation should wait
     /// for it.
     Hosts,
+    /// The same with a static result, which libc keeps locked while it waits.
+    HostResult,
     /// The syslog connection. `syslog` takes libc's lock of the time zone, for which a replay could wait for ever if
     /// another thread held it while waiting for its turn. So both share a section.
     Log,
@@ -51,13 +55,18 @@ impl Needs {
     /// The sections to enter, in order.
     fn sections(self) -> [Option<&'static Section>; 2] {
         match self {
-            Needs::Locales => [Some(&LOADER), Some(&LOCALES)],
+            Needs::Locales => [Some(&BESIDE_CONSTRUCTORS), Some(&LOCALES)],
             // libc loads NSS modules for these, like `dlopen`.
-            Needs::Names => [Some(&LOADER), Some(&NAMES)],
-            Needs::Hosts => [None, Some(&HOSTS)],
+            Needs::Names => [Some(&BESIDE_CONSTRUCTORS), Some(&NAMES)],
+            Needs::HostResult if self.leaves_in_waits() => [Some(&HOST_RESULTS), Some(&HOSTS)],
+            Needs::Hosts | Needs::HostResult => [None, Some(&HOSTS)],
             Needs::Log if control::quirks().runs_syslog_beside_time_zone => [None, Some(&LOG)],
             Needs::TimeZone | Needs::Log => [None, Some(&TIME_ZONE)],
         }
+    }
+
+    fn leaves_in_waits(self) -> bool {
+        matches!(self, Needs::Hosts | Needs::HostResult) && !control::quirks().holds_hosts_in_waits
     }
 
     fn enter(self, pc: usize) {
@@ -125,6 +134,9 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
             call.subject.needs.enter(call.frame.pc);
         }
         call.frame.watch(unwound);
+        if applies && call.subject.needs.leaves_in_waits() {
+            waiting::begin();
+        }
         return call.subject.real.address();
     }
     call.frame.unwatch();
@@ -134,6 +146,9 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
             Makes::GlobalLocale => preinit::global_locale(),
             Makes::NewLocale => preinit::new_locale(call.frame.result),
         }
+        if call.subject.needs.leaves_in_waits() {
+            waiting::end();
+        }
         call.subject.needs.leave(call.frame.pc);
     }
     0
@@ -142,15 +157,21 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
 unsafe extern "C" fn unwound(frame: *mut Frame) {
     // SAFETY: the frame that `step` registered is the first field of its `Call`.
     let call = unsafe { &mut *frame.cast::<Running>() };
-    if call.own[INSIDE] != 0 {
-        call.subject.needs.leave(call.frame.pc);
+    if call.own[INSIDE] == 0 {
+        return;
+    }
+    // SAFETY: as above.
+    let was_waiting = call.subject.needs.leaves_in_waits() && unsafe { waiting::unwound(frame) };
+    match call.subject.needs.sections() {
+        [outer, _] if was_waiting => outer.into_iter().for_each(|section| section.leave(call.frame.pc)),
+        _ => call.subject.needs.leave(call.frame.pc),
     }
 }
 
 /// Pre-initialises libc state that this call uses indirectly and that belongs to another section.
 fn prepare(needs: Needs, pc: usize) {
     let (other, begin): (_, fn()) = match needs {
-        Needs::Hosts => (Needs::Names, preinit::names),
+        Needs::Hosts | Needs::HostResult => (Needs::Names, preinit::names),
         Needs::Log if control::quirks().runs_syslog_beside_time_zone => (Needs::TimeZone, preinit::time_zone),
         _ => return,
     };
@@ -197,8 +218,8 @@ operations! { plain:
     Names Nothing => getrpcbyname getrpcbyname_r getrpcbynumber getrpcbynumber_r getrpcent getrpcent_r setrpcent endrpcent;
     Names Nothing => setnetgrent endnetgrent innetgr;
 
-    Hosts Nothing => getaddrinfo gethostbyname gethostbyname2 gethostbyname_r gethostbyaddr;
-    Hosts Nothing => gethostent gethostent_r sethostent endhostent getnetbyname getnetbyname_r getnetbyaddr;
+    HostResult Nothing => gethostbyname gethostbyname2 gethostbyaddr getnetbyname getnetbyaddr;
+    Hosts Nothing => getaddrinfo gethostbyname_r gethostent gethostent_r sethostent endhostent getnetbyname_r;
     Hosts Nothing => __res_init res_query __res_query res_search __res_search res_querydomain __res_querydomain;
 
     Log Nothing => openlog closelog vsyslog __vsyslog_chk;

@@ -16,7 +16,9 @@ use relive_rt::state::{control, opaque, thread};
 use relive_rt::{Mode, lifecycle, mode};
 use relive_sys::front;
 use relive_sys::image::real_symbol::environ_address;
+use relive_sys::linux::constants::neg_errno;
 use relive_sys::linux::syscall::{futex_wait, futex_wake};
+use relive_trace::control::flag;
 
 /// Returns the calling thread's mode. A thread that has no thread state, as at start-up, is in [`Mode::Off`].
 #[inline]
@@ -45,6 +47,11 @@ pub(crate) fn multithreaded_mode() -> Mode {
     if mode == Mode::Off || is_single_threaded() { Mode::Off } else { mode }
 }
 
+/// Whether threads run in parallel in a trace with inputs. Not in a rank, which must take the events of its order trace.
+pub(crate) fn is_parallel() -> bool {
+    control::has_environment() && !control::has_flag(flag::SERIAL | flag::MPI) && multithreaded_mode() != Mode::Off
+}
+
 /// A lock that is free in a fork child, because it stores its holder's process id.
 #[derive(Debug)]
 pub(crate) struct ForkSafeLock(AtomicU32);
@@ -57,20 +64,27 @@ impl ForkSafeLock {
     }
 
     pub(crate) fn acquire(&self) {
+        self.acquire_within(None);
+    }
+
+    /// Fails if the lock is not released for `limit_ms`.
+    pub(crate) fn acquire_within(&self, limit_ms: Option<u32>) -> bool {
         let held = control::tag(control::pid()) << 1;
         let mut wanted = held;
         let mut seen = self.0.load(Ordering::Relaxed);
         loop {
             if seen & !WAITED_FOR != held {
                 match self.0.compare_exchange_weak(seen, wanted, Ordering::Acquire, Ordering::Relaxed) {
-                    Ok(_) => return,
+                    Ok(_) => return true,
                     Err(now) => seen = now,
                 }
                 continue;
             }
             wanted = held | WAITED_FOR;
-            if seen == wanted || self.0.compare_exchange(seen, wanted, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
-                futex_wait(&self.0, wanted, None);
+            let is_marked =
+                seen == wanted || self.0.compare_exchange(seen, wanted, Ordering::Relaxed, Ordering::Relaxed).is_ok();
+            if is_marked && futex_wait(&self.0, wanted, limit_ms) == neg_errno::ETIMEDOUT {
+                return false;
             }
             seen = self.0.load(Ordering::Relaxed);
         }

@@ -9,25 +9,26 @@
 //! or to search the modules after it. So the real function is given a return address that points to a `ret` instruction
 //! in the caller's module, and that instruction returns to the interceptor.
 
-use crate::libc_state::{ForkSafeLock, thread_mode};
+mod section;
+
+use crate::libc_state::{is_parallel, thread_mode};
 use crate::real::{Real, are_all_looked_up, interceptor_of, look_up_all};
 use crate::variadic::{Call, entry, steps};
 use crate::{module, newer};
 use alloc::vec::Vec;
 use core::ffi::{CStr, c_char, c_int};
-use core::sync::atomic::{AtomicU32, Ordering};
-use relive_order::Kind;
+use relive_rt::gate::imposed;
 use relive_rt::gate::operation::Action;
 use relive_rt::gate::steering::steering;
-use relive_rt::gate::{imposed, record, replay};
 use relive_rt::scheduler::outside;
 use relive_rt::state::control::quirks;
-use relive_rt::state::object_clock::{Internal, internal};
-use relive_rt::state::{log, thread};
+use relive_rt::state::log;
+use relive_rt::state::object_clock::Internal;
 use relive_rt::{Mode, mode};
 use relive_sys::interpose::runtime_stack;
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::linux::constants::AT_ENTRY;
+pub(crate) use section::{BESIDE_CONSTRUCTORS, LOADER, Section};
 
 mod real {
     crate::real::real! {
@@ -35,57 +36,7 @@ mod real {
     }
 }
 
-/// A recursive lock with an event on entry and one on exit.
-#[derive(Debug)]
-pub(crate) struct Section {
-    lock: ForkSafeLock,
-    holder: AtomicU32,
-    depth: AtomicU32,
-    object: Internal,
-}
-
-fn own_id() -> u32 {
-    thread::current_if_known().map_or(0, |t| t.libc_tid.get())
-}
-
-pub(crate) static LOADER: Section = Section::new(Internal::Loader);
 static IMAGES: Section = Section::new(Internal::Images);
-
-impl Section {
-    pub(crate) const fn new(object: Internal) -> Self {
-        Self { lock: ForkSafeLock::new(), holder: AtomicU32::new(0), depth: AtomicU32::new(0), object }
-    }
-
-    pub(crate) fn enter(&self, pc: usize) {
-        if mode() == Mode::Replay {
-            replay::enter(Kind::LibcEnter, pc);
-            return replay::leave(Kind::LibcEnter, &[internal(self.object)], false);
-        }
-        let tid = own_id();
-        // Only the holder can find its own id here.
-        if self.holder.load(Ordering::Relaxed) == tid {
-            self.depth.fetch_add(1, Ordering::Relaxed);
-        } else {
-            self.lock.acquire();
-            self.holder.store(tid, Ordering::Relaxed);
-            self.depth.store(1, Ordering::Relaxed);
-        }
-        record::shared(&internal(self.object).clock, Kind::LibcEnter);
-    }
-
-    pub(crate) fn leave(&self, pc: usize) {
-        if mode() == Mode::Replay {
-            replay::enter(Kind::LibcLeave, pc);
-            return replay::leave(Kind::LibcLeave, &[internal(self.object)], false);
-        }
-        record::shared(&internal(self.object).clock, Kind::LibcLeave);
-        // A child forked inside the section has a different id than the holder, and continues without the lock.
-        if self.holder.load(Ordering::Relaxed) == own_id() && self.depth.fetch_sub(1, Ordering::Relaxed) == 1 {
-            self.holder.store(0, Ordering::Relaxed);
-            self.lock.release();
-        }
-    }
-}
 
 /// Static data of an entry point.
 #[derive(Debug)]
@@ -131,10 +82,12 @@ const CALLBACK: usize = 2;
 const DATA: usize = 3;
 /// What that callback has returned last.
 const RESULT: usize = 4;
+/// That call excludes `dlopen` and `dlclose`.
+const EXCLUDES_LOADER: usize = 5;
 
 type Running = Call<Operation>;
 
-steps!(section, step);
+steps!(plain, step);
 steps!(through_return opening, step_open);
 steps!(through_return opening_namespace, step_namespace);
 steps!(through_return looking_up, step_look_up);
@@ -155,6 +108,7 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
                 imposed::wait_and_announce(call.frame.pc);
             }
             section.enter(call.frame.pc);
+            call.own[EXCLUDES_LOADER] = usize::from(may_meet_loader(call) && section::enter_to_walk(call.frame.pc));
             if !call.subject.looks_up {
                 Action::LocksLoader.report();
             }
@@ -178,6 +132,11 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
     call.frame.unwatch();
     end(call);
     0
+}
+
+/// Whether `call` is one of `dl_iterate_phdr`, and another thread could load a module at the same time.
+fn may_meet_loader(call: &Running) -> bool {
+    core::ptr::eq(call.subject.section, &raw const IMAGES) && is_parallel() && !quirks().walks_modules_beside_loader
 }
 
 /// Whether `call` is one of `dl_iterate_phdr` that must not show every module.
@@ -245,6 +204,9 @@ fn end(call: &Running) {
         }
         if !call.subject.looks_up {
             Action::UnlocksLoader.report();
+        }
+        if call.own[EXCLUDES_LOADER] != 0 {
+            BESIDE_CONSTRUCTORS.leave(call.frame.pc);
         }
         call.subject.section.leave(call.frame.pc);
     }
@@ -315,7 +277,12 @@ unsafe extern "C" fn step_namespace(call: *mut Running) -> usize {
     const NO_FILE: &CStr = c"/dlmopen is refused by relive";
     // SAFETY: `call` is the live frame that the assembly entry set up.
     unsafe {
-        if (*call).state == 0 && (*call).frame.args[0] != BASE && thread_mode() != Mode::Off {
+        let is_new = (*call).state == 0 && (*call).frame.args[0] != BASE && thread_mode() != Mode::Off;
+        if is_new && mode() == Mode::Record {
+            log::line(format_args!(
+                "the libc of a dlmopen namespace is not intercepted; if threads share it, record without --parallel"
+            ));
+        } else if is_new && quirks().refuses_namespaces {
             log::line(format_args!(
                 "dlmopen is refused: a new namespace has libraries of its own that can't be recorded"
             ));
@@ -343,11 +310,11 @@ fn return_in_module(pc: usize) -> usize {
     }
 }
 
-entry!(dlclose, section, Operation = Operation::load(c"dlclose"));
-entry!(dl_iterate_phdr, section, Operation = Operation::new(c"dl_iterate_phdr", &IMAGES));
+entry!(dlclose, plain, Operation = Operation::load(c"dlclose"));
+entry!(dl_iterate_phdr, plain, Operation = Operation::new(c"dl_iterate_phdr", &IMAGES));
 entry!(dlopen, opening, Operation = Operation::load(c"dlopen"));
 entry!(dlmopen, opening_namespace, Operation = Operation::load(c"dlmopen"));
 entry!(dlsym, looking_up, Operation = Operation::look_up(c"dlsym"));
-entry!(dladdr, section, Operation = Operation::look_up(c"dladdr"));
-entry!(dladdr1, section, Operation = Operation::look_up(c"dladdr1"));
-entry!(dlinfo, section, Operation = Operation::look_up(c"dlinfo"));
+entry!(dladdr, plain, Operation = Operation::look_up(c"dladdr"));
+entry!(dladdr1, plain, Operation = Operation::look_up(c"dladdr1"));
+entry!(dlinfo, plain, Operation = Operation::look_up(c"dlinfo"));

@@ -162,14 +162,14 @@ unsafe fn add_request(event: &SigEvent, submit: impl FnOnce(u64, &mut Kind) -> i
         return -result as c_int;
     }
     // SAFETY: the pointer is null or the program's thread attributes.
-    let attributes = unsafe { attributes(event.attributes as *const [u64; WORDS]) };
+    let attributes = unsafe { attributes(event.attributes as *const [u64; WORDS], kind != Kind::Queue) };
     table[index] = Request { function: event.function, value: event.value, attributes, uses, is_live: true, kind };
     0
 }
 
-/// Returns the attributes for a callback's thread: a copy of `given` or the defaults, detached and with no signal
-/// blocked.
-pub(crate) unsafe fn attributes(given: *const [u64; WORDS]) -> [u64; WORDS] {
+/// Returns the attributes for a callback's thread: a copy of `given` or the defaults, and detached. glibc `blocks` all
+/// signals in the callbacks of timers and in its own threads, and none in other callbacks.
+pub(crate) unsafe fn attributes(given: *const [u64; WORDS], blocks: bool) -> [u64; WORDS] {
     /// Index of the pointer to glibc's attribute extension, which a copy must not share.
     const EXTENSION_WORD: usize = 5;
     let mut own = [0; WORDS];
@@ -183,7 +183,7 @@ pub(crate) unsafe fn attributes(given: *const [u64; WORDS]) -> [u64; WORDS] {
         }
         own[EXTENSION_WORD] = 0;
         set_detached(at, DETACHED);
-        set_mask(at, &[0; 16]);
+        set_mask(at, &[if blocks && !control::quirks().unblocks_helper_threads { u64::MAX } else { 0 }; 16]);
     }
     own
 }

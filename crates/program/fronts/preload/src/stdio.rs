@@ -12,6 +12,7 @@
 //!
 //! If a cancellation or a callback's exception unwinds an operation, the trampoline's unwind callback ends the pair.
 
+pub(crate) mod closing;
 pub(crate) mod list;
 mod memory;
 mod message;
@@ -60,6 +61,8 @@ enum Shape {
     Flushes,
     /// Flushes all output streams that match the filter, then calls the real function if `also_real` is set.
     All { filter: Filter, also_real: bool },
+    /// `perror`
+    Explains,
     /// Writes a message to `stderr` and exits with the status in the first argument.
     Dies,
     /// `error`: flushes `stdout`, writes a message to `stderr`, and exits if the first argument is nonzero.
@@ -181,6 +184,7 @@ unsafe extern "C" fn step(call: *mut Operating) -> usize {
         Shape::Flushes if call.state == RUNNING => on(call, Which::Argument(0)),
         Shape::Flushes => all(call, Filter::Pending, false),
         Shape::All { filter, also_real } => all(call, filter, also_real),
+        Shape::Explains => message::explains(call),
         Shape::Dies => message::dies(call),
         Shape::Reports => message::reports(call),
     }
@@ -327,6 +331,7 @@ unsafe extern "C" fn unwound(frame: *mut Frame) {
         match call.subject.shape {
             Shape::Flushes | Shape::All { .. } if call.state == FLUSHED => leave_list(call),
             Shape::Reports => message::free(call),
+            Shape::Explains => message::unlock_list(call),
             _ => {}
         }
     });

@@ -8,7 +8,7 @@ pub(crate) mod stack;
 
 use crate::lazy_init::preinit_before_threads;
 use crate::libc_state::thread_mode;
-use crate::loader::LOADER;
+use crate::loader::BESIDE_CONSTRUCTORS;
 use crate::real::{self, Object, Real};
 use crate::{cancel, module, signals};
 use core::ffi::{c_char, c_int};
@@ -59,7 +59,7 @@ pub(crate) unsafe extern "C" fn before_create(frame: *mut Frame) -> usize {
         frame.scratch[STATE] |= INSIDE;
         reserved::begin_creation();
         // A new thread's TLS is initialised under a lock that the dynamic linker holds while it allocates.
-        LOADER.enter(frame.pc);
+        BESIDE_CONSTRUCTORS.enter(frame.pc);
     }
     let real = prepare(frame, 2, attributes, &real::at::create);
     if is_wrapper(real) {
@@ -155,7 +155,7 @@ pub(crate) unsafe extern "C" fn after_create(frame: *mut Frame) -> usize {
         }
     }
     if frame.scratch[STATE] & INSIDE != 0 {
-        LOADER.leave(frame.pc);
+        BESIDE_CONSTRUCTORS.leave(frame.pc);
     }
     frame.result
 }

@@ -6,6 +6,7 @@
 pub(crate) mod denied;
 pub(crate) mod emulate;
 pub(crate) mod fast_path;
+mod limits;
 mod output_size;
 pub mod passthrough;
 pub(crate) mod probes;
@@ -28,7 +29,7 @@ use crate::gate::signals::async_replay;
 use crate::state::control::{self, HAS_ENVIRONMENT, Mode, allocate_runtime_stack, has_environment};
 use crate::state::level::is_syscall_level;
 use crate::state::program_memory::Program;
-use crate::state::thread::{self, Thread};
+use crate::state::thread::{self, Poll, Thread};
 use crate::state::{log, shared_mappings};
 use crate::stream::{chunk, inputs_file, writer};
 use crate::{lifecycle, scheduler};
@@ -40,7 +41,7 @@ use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::constants::{self, CLONE_THREAD};
 use relive_sys::linux::signal::inherited::Inherited;
 use relive_sys::linux::signal::{Context, Info, is_own_code};
-use relive_sys::linux::syscall::number::{CLONE, FORK, GETPID, PRLIMIT64, SETRLIMIT, VFORK};
+use relive_sys::linux::syscall::number::{CLONE, FORK, GETPID, POLL, PRLIMIT64, SETRLIMIT, VFORK};
 use relive_sys::linux::syscall_dispatch::{self, SYS_USER_DISPATCH};
 use relive_sys::linux::{maps, syscall};
 use relive_syscall_table::{Call, Effect, Resolved};
@@ -340,6 +341,11 @@ pub unsafe fn call(number: usize, arguments: [usize; 6]) -> isize {
     // SAFETY: guaranteed by the caller, in each branch.
     unsafe {
         let Some(thread) = active_thread() else { return passthrough::handle(number, &arguments) };
+        if number == POLL
+            && let Some(around) = thread.lookup.around_poll.take()
+        {
+            return poll_in_lookup(thread, around, arguments);
+        }
         probes::before_call(thread, number);
         if setxid::is_setxid_handler(number, thread) {
             return program_call::program_syscall(number, &arguments);
@@ -418,7 +424,7 @@ unsafe fn execute(thread: &Thread, row: &Call, number: usize, arguments: &[usize
     // SAFETY: guaranteed by the caller.
     unsafe {
         match effect {
-            Effect::Memory if matches!(number, PRLIMIT64 | SETRLIMIT) => handle_rlimit(thread, row, number, arguments),
+            Effect::Memory if matches!(number, PRLIMIT64 | SETRLIMIT) => limits::handle(thread, row, number, arguments),
             Effect::Memory => memory::handle(thread, number, arguments),
             Effect::Wait => {
                 let result = emulate::emulate(thread, row, number, arguments, row.execute_outputs);
@@ -475,25 +481,15 @@ fn skips_yield(thread: &Thread) -> bool {
     thread.yields.get().skips()
 }
 
-/// Handles `prlimit64` and `setrlimit`. Replay applies the limit if it is permitted to, and returns the recorded
-/// result.
+/// Makes a `poll` of libc's resolver between the two calls of `around`, which the caller has taken from `thread`.
 ///
 /// # Safety
 /// The arguments must be valid for the system call.
-unsafe fn handle_rlimit(thread: &Thread, row: &Call, number: usize, arguments: &[usize; 6]) -> isize {
-    const RLIMIT_CORE: u32 = constants::RLIMIT_CORE as u32;
-    const RLIMIT_NOFILE: u32 = constants::RLIMIT_NOFILE as u32;
-    let [first, second, third, ..] = *arguments;
-    // A replay must not dump core, and all its real descriptors belong to the runtime.
-    let is_skipped = matches!(if number == PRLIMIT64 { second } else { first } as u32, RLIMIT_CORE | RLIMIT_NOFILE);
-    // SAFETY: guaranteed by the caller; the second call has no output pointer.
-    unsafe {
-        let result = emulate::emulate(thread, row, number, arguments, row.execute_outputs);
-        if control::mode() == Mode::Replay && result == 0 && !is_skipped {
-            // The recorded pid is not valid in replay; 0 means the calling process.
-            let first = if number == PRLIMIT64 { 0 } else { first };
-            program_call::program_syscall(number, &[first, second, third, 0, 0, 0]);
-        }
-        result
-    }
+unsafe fn poll_in_lookup(thread: &Thread, around: fn(Poll), arguments: [usize; 6]) -> isize {
+    around(Poll::Begins);
+    // SAFETY: guaranteed by the caller.
+    let result = unsafe { call(POLL, arguments) };
+    around(Poll::Ends);
+    thread.lookup.around_poll.set(Some(around));
+    result
 }

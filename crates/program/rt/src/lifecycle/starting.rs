@@ -57,6 +57,8 @@ fn start_recording(link: Option<ParentLink>) {
         thread::announce(state, tls::thread_pointer());
         if writer::open_stream(&*state, link.clock) {
             tls::set::<{ tls::HEADER }>((*state).header.get() as usize);
+            // The other threads of the previous image ran until the kernel ended them. A replay starts this image after them.
+            (*state).join_clock(control::replaced::file().map_or(0, chunk::latest_clock_of));
         }
     }
 }

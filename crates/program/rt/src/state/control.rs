@@ -3,6 +3,7 @@
 //! Nearly every other module uses this one. Each new image, and each fork child, takes its own process slot here.
 
 pub(crate) mod plan;
+pub(crate) mod replaced;
 
 use super::launcher_fds;
 use crate::state::level::is_syscall_level;
@@ -233,6 +234,9 @@ pub fn attach(path: &CStr, has_link: bool) -> Result<mode_of_session::SessionMod
             syscall::getpid()
         ));
         syscall::exit_group(125);
+    }
+    if has_link && mode == mode_of_session::SessionMode::Record {
+        replaced::find();
     }
     enter_process(None)?;
     Ok(mode)

@@ -40,7 +40,7 @@ pub use local::Local;
 use local::Locals;
 pub(crate) use parts::Replayed;
 pub(crate) use parts::{AtomicState, Provisional};
-pub use parts::{Cancellation, Stack, Unused};
+pub use parts::{Cancellation, Lookup, Poll, Stack, Unused};
 pub use peer::{Peer, clock_of, clock_of_all, each, handle_of, tls_owner};
 pub(crate) use peer::{forget_chunks_except, is_announced};
 use registry::{REGISTRY, Registry, bucket};
@@ -101,6 +101,8 @@ pub struct Thread {
     pub ending: Cell<bool>,
     /// The cancellation type, and whether cancellation was requested.
     pub cancellation: Cancellation,
+    /// Its state in a host lookup.
+    pub lookup: Lookup,
     /// The thread has returned from its start routine, or is about to.
     pub finished: Shared<bool>,
     /// The thread is detached and will not be joined.
@@ -316,6 +318,7 @@ pub fn allocate(index: u32, parent: u32, child_number: u32) -> Option<*const Thr
         start_mask: Cell::new(None),
         ending: Cell::new(false),
         cancellation: Cancellation::default(),
+        lookup: Lookup::default(),
         finished: Shared::new(false),
         detached: Cell::new(false),
         once_calls: Cell::new(0),

@@ -11,7 +11,8 @@
 //!
 //! [`EXITING_TID`] and [`IS_CLOSED`] change only under the list's lock.
 
-use super::{CHOSEN, after, call, holds, leave, multithreaded_mode, own_id};
+use super::{CHOSEN, EXIT_PC, after, call, holds, leave, multithreaded_mode, own_id};
+use crate::stdio::closing;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
 use relive_rt::gate::steering::steering;
 use relive_rt::{Mode, lifecycle};
@@ -72,6 +73,7 @@ unsafe extern "C" fn before_closing(frame: *mut Frame) -> usize {
     extern "C" fn nothing() {}
     IS_CLOSED.store(true, Relaxed);
     leave();
+    closing::close_all(EXIT_PC.load(Relaxed));
     lifecycle::exit_handlers_ran();
     // SAFETY: `frame` is the trampoline's live frame.
     unsafe { (*frame).scratch[CHOSEN] = 0 };

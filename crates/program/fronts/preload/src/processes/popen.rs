@@ -16,6 +16,7 @@ use relive_sys::linux::constants::errno::{EINTR, EINVAL, EMFILE};
 use relive_sys::sync::lock::Lock;
 
 const O_CLOEXEC: c_int = constants::O_CLOEXEC as c_int;
+const CANCEL_DISABLE: c_int = 1;
 const F_SETFD: c_int = 2;
 const OPEN_MAX: usize = 1024;
 
@@ -160,12 +161,17 @@ unsafe extern "C" fn pclose_front(stream: Object, _pc: usize) -> c_int {
     kernel_clock::may_wake();
     // SAFETY: the program's stream is closed exactly once, and `status` is a valid output pointer.
     unsafe {
+        // As in glibc, no cancellation leaves the child behind.
+        let mut cancellation = 0;
+        call::set_cancellation(CANCEL_DISABLE, &raw mut cancellation);
         call::fclose(stream);
         while call::waitpid(pid, &raw mut status, 0) < 0 {
             if errno() != EINTR {
-                return -1;
+                status = -1;
+                break;
             }
         }
+        call::set_cancellation(cancellation, null_mut());
     }
     kernel_clock::may_have_reaped();
     status

@@ -9,15 +9,16 @@
 //! across an event, because libc takes it for its own streams at unknown times. The event order alone reproduces the
 //! list. At the serial level a replay holds the lock as the recording did, because libc's code that tests it is counted.
 
-use super::real;
 use super::stream::{self, File};
+use super::{closing, real};
 use crate::libc_state::multithreaded_mode;
 use relive_order::Kind;
 use relive_rt::environment::memory::malloc::{self, Arenas};
 use relive_rt::gate::{imposed, record, replay};
 use relive_rt::state::object_clock::{Internal, internal};
-use relive_rt::state::thread;
+use relive_rt::state::{control, thread};
 use relive_rt::{Mode, mode, scheduler};
+use relive_trace::control::flag;
 
 const LINKED: u32 = 0x80;
 const NO_WRITES: u32 = 0x8;
@@ -118,13 +119,54 @@ pub(crate) fn join(stream: File, pc: usize) {
         }
         event(pc, || {
             real::unlink(stream);
-            real::link(stream);
-            mark(stream, true);
+            if !closing::close_if_late(stream) {
+                real::link(stream);
+                mark(stream, true);
+            }
         });
         if holds {
             real::list_unlock();
         }
     }
+}
+
+/// Takes a stream out of the list.
+///
+/// # Safety
+/// The caller must hold the stream's lock, and be in an event on the list or between two.
+pub(super) unsafe fn remove(stream: File) {
+    // SAFETY: guaranteed by the caller.
+    unsafe {
+        mark(stream, false);
+        real::unlink(stream);
+    }
+}
+
+/// Takes the list's lock before that of `stream`, if libc may take it in the opposite order: `perror` opens a stream of its own
+/// while `stderr` has no orientation. Returns whether [`real::list_unlock`] must follow.
+pub(super) fn lock_for_perror(stream: File) -> bool {
+    if multithreaded_mode() == Mode::Off || !holds_lock() || control::quirks().locks_stderr_before_list {
+        return false;
+    }
+    // SAFETY: the stream is live. `fwide` takes no lock for a query, and an orientation stays.
+    unsafe {
+        while real::fwide(stream, 0) == 0 {
+            real::list_lock();
+            // Under the scheduler the attempt could fail in a recording alone.
+            if control::has_flag(flag::SERIAL) {
+                return true;
+            }
+            if real::ftrylockfile(stream) == 0 {
+                real::funlockfile(stream);
+                return true;
+            }
+            // The holder may be about to open a stream.
+            real::list_unlock();
+            real::flockfile(stream);
+            real::funlockfile(stream);
+        }
+    }
+    false
 }
 
 /// Starts the last pair of events on a stream that is about to be closed, and unlinks it from the list.
@@ -138,10 +180,7 @@ pub(super) fn unlink_for_close(stream: File, pc: usize) {
         }
         stream::lock(stream, stream::Locker::Stdio, pc);
         if *flags2(stream) & MARK != 0 {
-            event(pc, || {
-                mark(stream, false);
-                real::unlink(stream);
-            });
+            event(pc, || remove(stream));
         }
         if holds {
             real::list_unlock();
@@ -212,13 +251,18 @@ pub(super) fn leave(entered: usize, pc: usize) {
 
 /// Returns the marked output stream with this index.
 pub(super) fn nth_output_stream(number: usize) -> Option<File> {
+    nth_stream(number, NO_WRITES)
+}
+
+/// Returns the marked stream with this index, among those that have none of the flags `excluded`.
+pub(super) fn nth_stream(number: usize, excluded: u32) -> Option<File> {
     // SAFETY: the list is walked under its lock; its streams are live.
     unsafe {
         real::list_lock();
         let mut stream = real::iterate();
         let mut left = number;
         while !stream.is_null() {
-            if stream::flags(stream) & NO_WRITES == 0 && *flags2(stream) & MARK != 0 {
+            if stream::flags(stream) & excluded == 0 && *flags2(stream) & MARK != 0 {
                 if left == 0 {
                     break;
                 }

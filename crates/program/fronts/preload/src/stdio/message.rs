@@ -1,9 +1,9 @@
-//! The steps of `err`, `error` and related functions, which write to `stderr` and may exit.
+//! The steps of `perror`, and of `err`, `error` and related functions, which write to `stderr` and may exit.
 //!
 //! Each consists of several stream operations. libc would call its internal `exit`, which bypasses the interceptor, so
 //! the intercepted `exit` is called here instead.
 
-use super::{FLUSHED, Operating, RUNNING, START, Which, begin, end, on, real, stderr, stream_of};
+use super::{FLUSHED, LIST, Operating, RUNNING, START, Which, begin, end, list, on, real, stderr, stream_of};
 use core::ffi::{CStr, c_char, c_int, c_uint};
 use relive_sys::linux::syscall;
 
@@ -11,6 +11,24 @@ use relive_sys::linux::syscall;
 const STATUS: usize = 1;
 const BUFFER: usize = 2;
 const LENGTH: usize = 3;
+
+pub(super) fn explains(call: &mut Operating) -> usize {
+    if call.state == START {
+        call.own[LIST] = list::lock_for_perror(stream_of(call, Which::Error)).into();
+    }
+    let next = on(call, Which::Error);
+    if next == 0 {
+        unlock_list(call);
+    }
+    next
+}
+
+pub(super) fn unlock_list(call: &Operating) {
+    if call.own[LIST] != 0 {
+        // SAFETY: `explains` has taken the lock.
+        unsafe { real::list_unlock() };
+    }
+}
 
 pub(super) fn dies(call: &mut Operating) -> usize {
     if call.state == START {

@@ -59,7 +59,8 @@ operations! {
     on(0) => vfwprintf __vfwprintf_chk;
     on(1) => fputwc putwc fputws;
     OUTPUT => putwchar vwprintf __vwprintf_chk;
-    ERROR => perror psignal psiginfo vwarn vwarnx;
+    Shape::Explains => perror;
+    ERROR => psignal psiginfo vwarn vwarnx;
 
     // Reading.
     Shape::GetsByte => fgetc getc _IO_getc;

@@ -18,7 +18,7 @@ use crate::state::{reserved_fds, thread};
 use crate::stream::writer;
 use relive_sys::interpose::runtime_stack;
 use relive_sys::linux::constants::F_DUPFD_CLOEXEC;
-use relive_sys::linux::syscall::number::{CLOSE, DUP, FCNTL, GETDENTS64, GETPID, PIDFD_GETFD};
+use relive_sys::linux::syscall::number::{CLOSE, DUP, FCNTL, GETDENTS64, GETPID, PIDFD_GETFD, POLL};
 use relive_syscall_table::{Call, NUMBERS_END, Output, Treatment};
 
 /// The handling that a system call needs.
@@ -117,6 +117,8 @@ pub(crate) fn is_fast_path(number: usize, arguments: &[usize; 6]) -> bool {
         }
     } else if output::is_echoed(number, arguments) || changed::is_possible(number, arguments) {
         // The first kind waits for other writes before the call; the second must record its effect on a shared mapping.
+        return false;
+    } else if number == POLL && recording().is_some_and(|thread| thread.lookup.around_poll.get().is_some()) {
         return false;
     } else if row.class == Class::Timed && faults::hides_signals() {
         // `SA_RESTART` doesn't restart these, and the runtime can do so only on the slow path.

@@ -73,8 +73,12 @@ pub fn end_creation() {
 }
 
 /// Blocks the signals that the runtime doesn't always need, and returns the program's mask for [`set`] to restore.
+///
+/// glibc's signal for `setuid` stays open. Its sender waits for each thread, and holds a lock that a thread creation needs.
 pub fn block_temporarily() -> u64 {
-    blocked() | syscall::block_signals()
+    const SIGSETXID: u32 = 33;
+    let open = [constants::SIGSYS, constants::SIGILL, constants::SIGTRAP, SIGSETXID];
+    blocked() | syscall::set_signal_mask(!open.into_iter().fold(0, |mask, number| mask | bit(number)))
 }
 
 /// The reserved bits of the `sa_mask` of a signal's action.

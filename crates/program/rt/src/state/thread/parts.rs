@@ -123,3 +123,25 @@ pub(crate) struct Provisional {
     pub(crate) used: [u32; 2],
     pub(crate) stored: u64,
 }
+
+/// A moment of a `poll` inside a host lookup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Poll {
+    /// The call is about to be made.
+    Begins,
+    /// It has returned.
+    Ends,
+}
+
+/// The state of a thread inside libc's resolver.
+#[derive(Debug, Default)]
+pub struct Lookup {
+    /// What runs before and after each `poll`.
+    pub around_poll: Cell<Option<fn(Poll)>>,
+    /// The address of the interceptor's frame.
+    pub frame: Cell<usize>,
+    /// Other lookups may run.
+    pub is_waiting: Cell<bool>,
+    /// The program's state of cancellation, while the interceptor has disabled that.
+    pub cancellation: Cell<Option<i32>>,
+}

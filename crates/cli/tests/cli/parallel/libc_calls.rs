@@ -1,0 +1,94 @@
+//! Race-free programs that mix libc's calls, threads, signals and ways to end. A recording must get the result of the native run,
+//! and its replay must repeat it.
+//!
+//! `RELIVE_RANDOM_CASES` sets the number of programs, and `RELIVE_RANDOM_FIRST` the first seed.
+
+use relive_testing::site::Site;
+use relive_testing::{repetitions, seeds};
+
+fn built() -> Site {
+    let site = Site::new();
+    let built = site.run(
+        "cd $GUESTS/parallel/mix && cc -g -O1 -pthread -o $OLDPWD/mix mix.c -lresolv \
+         && cc -g -O1 -pthread -shared -fPIC -o $OLDPWD/plugin.so plugin.c",
+    );
+    assert_eq!(built.code, 0, "{}", built.stderr);
+    site
+}
+
+fn result(output: &str) -> Option<&str> {
+    Some(output.split_once("result=")?.1.split_once(';')?.0)
+}
+
+fn check(site: &Site, options: &str, arguments: &str) -> Result<(), String> {
+    let native = site.run(&format!("./mix {arguments}; exit $?"));
+    let recorded = site.run(&format!("rm -rf t; relive record -q {options} -o t ./mix {arguments}; exit $?"));
+    let (expected, printed) = (native.text(), recorded.text());
+    assert!(result(&expected).is_some(), "mix {arguments}: {}", native.stderr);
+    if (recorded.code, result(&printed)) != (native.code, result(&expected)) {
+        return Err(format!(
+            "mix {arguments}: the recording differs from the native run\n{printed}{}",
+            recorded.stderr
+        ));
+    }
+    let replayed = site.run("relive replay --verbose --no-races t; exit $?");
+    if replayed.code != recorded.code || replayed.text() != printed || replayed.stderr.contains("diverged") {
+        return Err(format!("mix {arguments}: the replay differs\n{}", replayed.stderr));
+    }
+    Ok(())
+}
+
+fn generated_programs_replay(part: u64, options: &str) {
+    let site = built();
+    seeds::try_part(part, repetitions(80, 1000) as u64, |seed| check(&site, options, &seed.to_string()));
+}
+
+#[test(full)]
+fn generated_programs_replay_first_part() {
+    generated_programs_replay(0, "--parallel");
+}
+
+#[test(full)]
+fn generated_programs_replay_second_part() {
+    generated_programs_replay(1, "--parallel");
+}
+
+#[test(full)]
+fn generated_programs_replay_third_part() {
+    generated_programs_replay(2, "--parallel");
+}
+
+#[test(full)]
+fn generated_programs_replay_by_default() {
+    generated_programs_replay(3, "");
+}
+
+/// Each of `mixes` has an end and the calls that must meet.
+fn replay(mixes: &[&str]) {
+    let site = built();
+    for mix in mixes {
+        for seed in 0..repetitions(4, 100) {
+            check(&site, "--parallel", &format!("{seed} {mix}")).unwrap();
+        }
+    }
+}
+
+#[test(full)]
+fn relive_waits_only_where_glibc_would() {
+    replay(&["_exit loads names", "_exit complains flushes", "_exit changes_group ticks requests", "_exit resolves"]);
+}
+
+#[test(full)]
+fn a_process_ends_while_threads_are_inside_libc() {
+    replay(&["return prints", "thread_exit prints opens complains", "thread_exec joins opens"]);
+}
+
+#[test(full)]
+fn cancellations_and_timers_act_as_in_glibc() {
+    replay(&["_exit cancels shells", "_exit ticks"]);
+}
+
+#[test(full)]
+fn the_list_of_modules_is_read_in_order() {
+    replay(&["_exit walks loads"]);
+}
