@@ -5,6 +5,7 @@ mod job;
 
 use crate::detector;
 use crate::exit::{self, ExitWith};
+use crate::fidelity::{self, Check};
 use crate::timeline::blocked;
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -21,7 +22,7 @@ use relive_trace::layout::stop;
 use relive_trace::manifest::SavedFor;
 use relive_trace::recording::{End, Recording};
 use relive_why::{self as why, Explanation, Progress, Question, WhyError};
-pub(crate) use relive_why::{Cause, Detail, Finding, json};
+pub(crate) use relive_why::{Cause, Detail, Doubt, Finding, json};
 use std::path::Path;
 
 /// What to explain, and how.
@@ -38,6 +39,7 @@ pub(crate) struct Request<'a> {
     pub(crate) allow: Allow,
     /// No chain is followed beyond this time.
     pub(crate) deadline: Option<std::time::Instant>,
+    pub(crate) check: Check,
     /// Show no progress bar.
     pub(crate) quiet: bool,
 }
@@ -75,7 +77,7 @@ fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>
     let early_end = recording.ends_early().then(|| early_end(recording));
     let has_threads = recording.process(number).is_some_and(|process| process.threads.len() > 1);
     let is_worth_a_look = has_threads && job.is_none() && !blocked::is_long(recording);
-    let mut left = None;
+    let (mut left, mut doubts) = (None, Vec::new());
     let finding = if request.is_about_failure() && process.outcome == Some(Outcome::Exited(0)) {
         Finding::NoFailure { crashed: crashed_process(recording, &canonical) }
     } else if request.is_about_failure() && !has_ended_itself {
@@ -96,17 +98,18 @@ fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>
         }
         kind(Box::new(report))
     } else {
+        doubts.extend(doubt_of(&replayer, request)?);
         let explained = explain(replayer, &process, request, job)?;
-        if let (Some(why), Err(WhyError::NotRepeated { .. })) = (early_end, &explained) {
+        if let Err(WhyError::NotRepeated { how, .. }) = &explained
+            && let Some(why) =
+                early_end.or_else(|| Some(format!("the replay diverged: {how}; {}", doubts.first()?.because)))
+        {
             bail!("{}: {why}", fail());
         }
         let mut explanation = explained.with_context(fail)?;
         process.arguments = process.arguments.or(explanation.arguments.take());
-        if request.deadline.is_none() && why::may_race(&explanation) {
-            let report =
-                detector::quick_report(&canonical, &detector::Settings::allowing(request.allow, request.quiet));
-            why::mark_races(&mut explanation, report.as_ref());
-        }
+        add_races(&mut explanation, &canonical, request);
+        doubts.extend(job.map_or(Ok(Vec::new()), |job| job.doubts_of_senders(&explanation, request))?);
         match waits_behind(&explanation, is_worth_a_look, &canonical, request)? {
             Some(report) if is_by_runtime(&explanation) && report.has_deadlock() => Finding::Hang(Box::new(report)),
             report => {
@@ -115,7 +118,21 @@ fn in_process(folder: &Path, request: &Request<'_>, job: Option<&job::Start<'_>>
             }
         }
     };
-    Ok(Cause { trace: folder.to_owned(), process, has_others, rank: None, finding, left, allow: request.allow })
+    Ok(Cause { trace: folder.to_owned(), process, has_others, rank: None, finding, left, doubts, allow: request.allow })
+}
+
+/// Why the values of the trace may differ from the recording, if they may.
+fn doubt_of(replayer: &Replayer, request: &Request<'_>) -> Result<Option<Doubt>> {
+    let rank = replayer.recording().manifest.mpi.as_ref().map(|it| it.rank);
+    Ok(fidelity::doubt(replayer, request.check, request.quiet)?.map(|because| Doubt { rank, because }))
+}
+
+/// Marks the links that race, if that takes little time.
+fn add_races(explanation: &mut Explanation, folder: &Path, request: &Request<'_>) {
+    if request.deadline.is_none() && why::may_race(explanation) {
+        let report = detector::quick_report(folder, &detector::Settings::allowing(request.allow, request.quiet));
+        why::mark_races(explanation, report.as_ref());
+    }
 }
 
 /// The kind of finding for a `process` that has not ended by itself.

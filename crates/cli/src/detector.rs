@@ -8,6 +8,7 @@ use crate::progress::ReplayBar;
 use crate::{embedded, message, missing};
 use anyhow::{Context, Result, bail};
 use indicatif::ProgressBar;
+use relive_analyses::races::fidelity::Fidelity;
 use relive_analyses::races::saved::SavedRaces;
 use relive_analyses::races::stops::{self, RaceStopError};
 use relive_analyses::races::{self, AnalysisExtras, Pass, RaceAnalysis, scope};
@@ -18,7 +19,6 @@ use relive_dump::describe;
 use relive_processes::program::final_obstacle;
 use relive_processes::restrictions::AddressSpaceLimit;
 use relive_race_reports::raw::RawUnobserved;
-use relive_race_reports::raw::{AccessKind, Certainty, RaceKind};
 use relive_race_reports::{Options, Report, Style, Suppressions, Verdict, rule_file, sarif};
 use relive_session::replay::divergence::Report as DivergenceReport;
 use relive_session::replay::{Allow, OUT_OF_TIME, Replayer};
@@ -47,6 +47,8 @@ pub(crate) struct Settings<'a> {
     pub(crate) time: Option<Duration>,
     pub(crate) quiet: bool,
     pub(crate) verbose: bool,
+    /// The analysis precedes what the user has asked for, and so shows only its progress.
+    pub(crate) check_before: bool,
     pub(crate) for_hunt: Option<ForHunt>,
 }
 
@@ -77,34 +79,32 @@ pub(crate) enum RacesFormat {
     Sarif,
 }
 
-/// Names the data race that has most likely caused the divergence `diverged`, if that takes little time.
+/// Names the data race that has most likely caused the divergence `diverged`, if that takes less than a minute.
 pub(crate) fn first_race(replayer: &Replayer, diverged: &DivergenceReport, settings: &Settings<'_>) -> Option<String> {
     if diverged.stuck_spin.is_some() {
         return None;
     }
-    let mut report = quick_report(replayer.folder(), settings)?;
-    // A later race, or one that may be an atomic access, can be an effect of the divergence or no race at all.
-    let race = report.races.first_mut().filter(|race| race.certainty == Certainty::Certain)?;
-    // Which access comes first differs from one replay to the next.
-    if race.kind == RaceKind::Data {
-        race.accesses.sort_by_key(|access| matches!(access.kind, AccessKind::Read | AccessKind::AtomicRead));
-    }
-    Some(relive_race_reports::text::headline(race))
+    relive_race_reports::text::first_cause(report_within(replayer.folder(), settings, BEHIND_DIVERGENCE)?)
 }
 
-/// The races that the detector finds in the trace in `folder` within a few seconds. A long recording gets no report.
+/// The limit on the search for the race behind a divergence. After it the report names only the command that searches on.
+const BEHIND_DIVERGENCE: Duration = Duration::from_secs(45);
+
+/// The races that the detector finds in the trace in `folder` within a few seconds.
 pub(crate) fn quick_report(folder: &Path, settings: &Settings<'_>) -> Option<Report> {
-    /// The detector slows a program down several times, and a stuck replay waits for a multiple of that.
-    const RECORDING_MS_MAX: u64 = 1000;
-    /// The limit on the search for the race behind a divergence, or on a chain of `why`. After it the report silently
-    /// names no race.
-    const SEARCH_TIME: Duration = Duration::from_secs(5);
+    report_within(folder, settings, Duration::from_secs(5))
+}
+
+/// The races that the detector finds within `time`. A recording that is too long for that gets no report.
+fn report_within(folder: &Path, settings: &Settings<'_>, time: Duration) -> Option<Report> {
+    /// The detector slows a program down at least so many times.
+    const SLOWDOWN: u32 = 5;
     let replayer = Replayer::open(folder, &embedded::runtime().ok()?, settings.allow).ok()?;
     let manifest = &replayer.recording().manifest;
-    if manifest.ended_ms?.saturating_sub(manifest.started_ms) > RECORDING_MS_MAX {
+    if Duration::from_millis(manifest.ended_ms?.saturating_sub(manifest.started_ms)) > time / SLOWDOWN {
         return None;
     }
-    let replayer = replayer.until(Instant::now() + SEARCH_TIME);
+    let replayer = replayer.until(Instant::now() + time);
     let progress = ReplayBar::of(&replayer, "looking for a data race ", settings.quiet).ok()?;
     let options = with_sources(Options::default(), &replayer);
     let analysis = run_passes(replayer, &options, AnalysisExtras::default(), &progress.bar, |_| {}).ok()?;
@@ -142,6 +142,7 @@ pub(crate) fn analyse_until_stopped(
     settings: &Settings<'_>,
 ) -> Result<(Report, OrInterrupted<SavedRaces>)> {
     let options = report_options(settings)?;
+    let is_silent = settings.quiet || settings.check_before;
     let replayer = crate::open::replayer_within(folder, settings.allow, settings.time)?;
     let replayer = match settings.for_hunt {
         None => replayer,
@@ -156,7 +157,7 @@ pub(crate) fn analyse_until_stopped(
         );
         bail!("look for races in {}: {why}", folder.display());
     }
-    if !settings.quiet {
+    if !is_silent {
         missing::report_outdated(&replayer, false);
         if let Some(language) = scope::interpreted_language(&replayer) {
             message::say(format_args!(
@@ -175,21 +176,27 @@ pub(crate) fn analyse_until_stopped(
     if let Some(signal) = analysis.interrupted.filter(|&signal| signal != OUT_OF_TIME) {
         return Ok((Report::new(&analysis.found, &options), Err(exit::of_signal(signal))));
     }
-    if let Some(ordered) = ordered {
+    if let Some(ordered) = ordered.filter(|_| !settings.check_before) {
         save_ordered_accesses(&ordered, &analysis, settings)?;
     }
     let report = Report::new(&analysis.found, &options);
     if let Err(cause) = source_facts::save(folder, &options.sources) {
         log::debug!("the next analysis needs the source again: {cause}");
     }
-    if level == Level::Sync && report.counts().certain > 0 && !settings.quiet {
+    if level == Level::Sync && report.counts().certain > 0 && !is_silent {
         suggest_level(&program)?;
     }
     let is_whole = analysis.found.complete && analysis.found.diverged.is_none();
     if !is_whole && let Some(limit) = AddressSpaceLimit::current() {
         message::say(format_args!("the analysis may have run out of memory: {limit}"));
     }
-    let known = SavedRaces::new(&analysis, &report);
+    let mut known = SavedRaces::new(&analysis, &report);
+    known.fidelity = if settings.for_hunt.is_none() && settings.annotations.is_empty() && analysis.interrupted.is_none()
+    {
+        Some(Fidelity::of(&analysis, &report, level))
+    } else {
+        SavedRaces::read(folder).and_then(|earlier| earlier.fidelity)
+    };
     // If the races cannot be saved, `--at-race` runs the analysis again.
     if settings.for_hunt != Some(ForHunt::Candidates) && (analysis.interrupted.is_none() || known.count() > 0) {
         let _ = known.save(folder);
@@ -270,7 +277,8 @@ pub(crate) fn run_detector(
     settings: &Settings<'_>,
     extras: AnalysisExtras,
 ) -> Result<RaceAnalysis> {
-    let progress = ReplayBar::of(&replayer, "", settings.quiet)?;
+    let what = if settings.check_before { "checking once for data races (--no-races skips that) " } else { "" };
+    let progress = ReplayBar::of(&replayer, what, settings.quiet)?;
     run_passes(replayer, report, extras, &progress.bar, |pass| announce_pass(pass, settings))
 }
 
@@ -319,7 +327,7 @@ pub(crate) fn report_options(settings: &Settings<'_>) -> Result<Options> {
 
 fn announce_pass(pass: Pass, settings: &Settings<'_>) {
     let is_retry = matches!(pass, Pass::Misspeculated | Pass::EachRead | Pass::AtomicEdges | Pass::StrictOrder);
-    if settings.quiet || is_retry && !settings.verbose {
+    if settings.quiet || settings.check_before || is_retry && !settings.verbose {
         return;
     }
     match pass {

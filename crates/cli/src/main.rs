@@ -9,6 +9,7 @@ mod commands;
 mod detector;
 mod embedded;
 mod exit;
+mod fidelity;
 mod flags;
 mod help;
 mod logging;

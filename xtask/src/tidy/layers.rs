@@ -35,8 +35,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "crates/cli",
         &[
-            "main", "commands", "cause", "timeline", "recorder", "detector", "open", "mpi", "missing", "embedded",
-            "flags", "logging", "progress", "output", "message", "exit", "help", "version",
+            "main", "commands", "cause", "timeline", "recorder", "fidelity", "detector", "open", "mpi", "missing",
+            "embedded", "flags", "logging", "progress", "output", "message", "exit", "help", "version",
         ],
     ),
 ];

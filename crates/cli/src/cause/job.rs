@@ -1,6 +1,6 @@
 //! Finds the cause of an MPI job's failure. A chain that ends at a receive goes on in the sender.
 
-use super::{Cause, Finding, Request, in_process};
+use super::{Cause, Doubt, Finding, Request, doubt_of, in_process};
 use crate::exit::ExitWith;
 use crate::mpi::replay::{JobReplay, JobReplayOptions};
 use crate::timeline::blocked;
@@ -12,7 +12,7 @@ use relive_store::failure::describe_process;
 use relive_timeline::messages::{Buffers, Messages, Origin, Source};
 use relive_trace::recording::Recording;
 use relive_why::{Action, Chain, End, Explanation, Question, Received, Sent, WhyError, follow_sent, outstanding};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// A chain ends after this many messages.
@@ -40,7 +40,16 @@ pub(super) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
             process.outcome.take_if(|outcome| *outcome == Outcome::Exited(0));
             finding = Finding::Hang(Box::new(blocked::report(ranks.job.trace.folder(), request.allow)?));
         }
-        Cause { trace: recorded, process, has_others: false, rank: None, finding, left: None, allow: request.allow }
+        Cause {
+            trace: recorded,
+            process,
+            has_others: false,
+            rank: None,
+            finding,
+            left: None,
+            doubts: Vec::new(),
+            allow: request.allow,
+        }
     };
     Ok(Cause { trace: folder.to_owned(), rank: Some(rank), ..cause })
 }
@@ -77,6 +86,17 @@ impl Start<'_> {
         });
         let first = calls.next()?;
         calls.next().is_none().then_some(first)
+    }
+
+    /// Checks the other ranks through which the chains have passed.
+    pub(super) fn doubts_of_senders(&self, explanation: &Explanation, request: &Request<'_>) -> Result<Vec<Doubt>> {
+        let links = explanation.chains.iter().flat_map(|chain| &chain.links);
+        let senders: BTreeSet<u32> =
+            links.filter_map(|link| link.site.rank).filter(|&rank| rank != self.rank).collect();
+        senders
+            .into_iter()
+            .filter_map(|rank| self.ranks.open(rank).and_then(|it| doubt_of(&it, request)).transpose())
+            .collect()
     }
 
     /// Extends the chains of `explanation`. Only an interruption is an error; any other one becomes a note.

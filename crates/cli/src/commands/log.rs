@@ -1,6 +1,7 @@
 //! `relive log`: prints that are added after the run.
 
 use crate::exit::{self, ExitWith};
+use crate::fidelity::{self, Check};
 use crate::mpi::replay::JobReplayOptions;
 use crate::open::{self, Needs};
 use crate::progress::ReplayBar;
@@ -75,6 +76,9 @@ pub(crate) struct LogArgs {
     /// Print one JSON object on each line
     #[arg(long)]
     json: bool,
+    /// Do not check a parallel trace for data races first; all values are then marked
+    #[arg(long)]
+    no_races: bool,
     /// Replay even if this CPU lacks features of the CPU that made the recording
     #[arg(long)]
     allow_processor: bool,
@@ -104,13 +108,14 @@ fn default_process(recording: &Recording, folder: &Path) -> u32 {
 fn print_rows(replayer: Replayer, number: u32, options: LogArgs) -> Result<Option<Result<Summary, LogError>>> {
     let LogArgs { line: at, calls, writes, printed, from, to, thread, stack, json, quiet, .. } = options;
     let [lines, last] = [options.lines, options.last].map(|count| count.map(NonZeroUsize::get));
+    let may_differ = fidelity::warn(&replayer, Check::unless(options.no_races), quiet)?;
     let query = Query { at, calls, writes, printed, lines, from, to, thread, last, stack };
     let is_watched = std::io::stdout().is_terminal();
     let mut logged = None;
     let progress = ReplayBar::of(&replayer, "replaying ", quiet)?;
     output::print(|out| {
         let mut print = |row: &Row| {
-            let text = if json { output::json_line(&row.json()) } else { row.text() };
+            let text = if json { output::json_line(&row.json(may_differ)) } else { row.text(may_differ) };
             if is_watched {
                 progress.bar.suspend(|| writeln!(out, "{text}").and_then(|()| out.flush()))
             } else {

@@ -83,6 +83,7 @@ impl RacesArgs {
             for_hunt: self.for_hunt,
             quiet: self.quiet,
             verbose: self.verbose,
+            check_before: false,
         }
     }
 }

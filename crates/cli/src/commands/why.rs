@@ -2,7 +2,7 @@
 
 use crate::cause::{self, Detail, Finding, Request};
 use crate::exit::OWN_FAILURE;
-
+use crate::fidelity::Check;
 use crate::open::{self, Needs};
 use crate::output;
 use anyhow::Result;
@@ -49,6 +49,9 @@ pub(crate) struct WhyArgs {
     /// Print one JSON object, with all links and their stacks
     #[arg(long)]
     json: bool,
+    /// Do not check a parallel trace for data races first; all values are then marked
+    #[arg(long)]
+    no_races: bool,
     /// Replay even if this CPU lacks features of the CPU that made the recording
     #[arg(long)]
     allow_processor: bool,
@@ -68,7 +71,16 @@ pub(super) fn run(options: &WhyArgs) -> Result<u8> {
     let folder = if relive_trace::job::is_job(&folder) { folder } else { open::select(folder, rank, Needs::Recorded)? };
     let mut cause = cause::find(
         &folder,
-        &Request { process, rank, value: options.value.as_deref(), at, allow, deadline: None, quiet },
+        &Request {
+            process,
+            rank,
+            value: options.value.as_deref(),
+            at,
+            allow,
+            deadline: None,
+            check: Check::unless(options.no_races),
+            quiet,
+        },
     )?;
     if let Some(named) = &options.trace {
         cause.trace.clone_from(named);

@@ -1,6 +1,8 @@
 //! Tests that race-free programs replay from `--level atomics` without learning, and that relive says so beforehand.
 
+mod checked_values;
 mod generated;
+mod libc_calls;
 mod random;
 
 use relive_testing::needs;
@@ -220,4 +222,12 @@ fn a_loop_that_counts_until_a_timer_is_recorded_serially() {
         succeeds(&sandbox, "gcc -g -O2 $GUESTS/parallel/count_until_alarm.c; $RELIVE record -o trace ./a.out");
     assert!(succeeds(&sandbox, "$RELIVE dump trace").stdout.contains("call name=translation"));
     assert_eq!(succeeds(&sandbox, "$RELIVE replay trace").stdout, recorded.stdout);
+}
+
+#[test(full)]
+fn a_header_under_a_false_condition_is_not_missing() {
+    let sandbox = Sandbox::new();
+    let source = "#ifdef COUNTERS\n#include \"absent.h\"\n#endif\n_Atomic int n; int main(void) { return n++; }";
+    succeeds(&sandbox, &format!("echo '{source}' > main.c; cc -g -O2 -o program main.c"));
+    assert_eq!(incomplete(&sandbox, "program"), [""; 0]);
 }

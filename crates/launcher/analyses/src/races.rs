@@ -6,6 +6,7 @@
 
 pub mod coverage;
 mod detect;
+pub mod fidelity;
 mod identify;
 pub mod instructions;
 mod library_internal;

@@ -2,6 +2,7 @@
 
 use relive_processes::launch::supervise::Outcome;
 use relive_processes::procfs;
+use relive_session::replay::Allow;
 use relive_session::replay::divergence::Report;
 use relive_session::replay::ending::Run;
 use relive_session::replay::watchdog::{Stuck, Verdict, Watchdog};
@@ -38,5 +39,16 @@ pub fn poll_watchdog(run: &Run<'_>, watch: &mut Watchdog) -> Option<Note> {
             Some(Note::Diverged(Box::new(run.report_context().stuck(stuck))))
         }
         Verdict::Stuck(_) | Verdict::Going => None,
+    }
+}
+
+impl Note {
+    /// The report, if the replay has left the recorded run in a way that the user has not allowed.
+    pub fn into_divergence(self, allow: Allow) -> Option<Box<Report>> {
+        match self {
+            Self::Diverged(report) => Some(report),
+            Self::NonFatal(report) if !allow.other_data => Some(report),
+            _ => None,
+        }
     }
 }

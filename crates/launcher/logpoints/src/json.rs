@@ -23,6 +23,9 @@ pub struct RowJson<'a> {
     place: FrameJson,
     #[serde(flatten)]
     event: EventJson<'a>,
+    /// Present if threads ran in parallel, and a data race may have made the row differ from the recording.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    may_differ: bool,
     /// The frames, innermost first. Only with `--stack`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     stack: Vec<FrameJson>,
@@ -125,9 +128,10 @@ fn event(event: &Event) -> EventJson<'_> {
 }
 
 impl Row {
-    /// One object.
-    pub fn json(&self) -> RowJson<'_> {
+    /// One object. It says so if the row `may_differ` from the recording.
+    pub fn json(&self, may_differ: bool) -> RowJson<'_> {
         RowJson {
+            may_differ,
             position: position::format(self.at),
             thread: &self.thread,
             logical_thread: &self.logical_thread,

@@ -58,9 +58,9 @@ pub fn log(
     let replayer = relive_analyses::logical::for_process(replayer, number)?;
     let blocked = BlockedSignals::new().map_err(EngineError::from)?;
     let divergence = RefCell::new(None);
-    let mut notify = |note| {
-        if let Note::Diverged(report) = note {
-            divergence.replace(Some(report.headline));
+    let mut notify = |note: Note| {
+        if let Some(report) = note.into_divergence(replayer.allowed()) {
+            divergence.borrow_mut().get_or_insert(report.headline);
         }
     };
     let mut list = List::new(query, print);

@@ -95,11 +95,14 @@ impl Event {
 }
 
 impl Row {
-    /// One line, and another for each frame of the stack.
-    pub fn text(&self) -> String {
+    /// One line, and another for each frame of the stack. It is marked if it `may_differ` from the recording.
+    pub fn text(&self, may_differ: bool) -> String {
         let head = format!("[{}] {} {}", position::format(self.at), self.logical_thread, frames::describe(&self.place));
         let event = self.event.text();
         let mut text = printable(if event.is_empty() { head } else { format!("{head}: {event}") });
+        if may_differ {
+            text.push_str("  (may differ)");
+        }
         for frame in &self.stack {
             let _ = write!(text, "\n    {}", printable(frames::describe(frame)));
         }

@@ -10,8 +10,8 @@ mod object;
 pub(crate) mod page;
 mod words;
 
-pub use words::headline;
 pub(crate) use words::{digits, verb};
+pub use words::{first_cause, headline};
 
 use crate::raw::{BrokenOff, Certainty, NO_THREAD, RaceKind};
 use crate::report::{Race, Report, Verdict};

@@ -6,6 +6,8 @@ use relive_processes::shell;
 use relive_session::replay::Allow;
 use relive_store::failure::FailedProcess;
 use relive_timeline::locks::Report;
+use schemars::JsonSchema;
+use serde::Serialize;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
@@ -24,8 +26,19 @@ pub struct Cause {
     pub finding: Finding,
     /// The waits that the process has left behind, if it has failed by itself.
     pub left: Option<Report>,
+    /// Why the values may differ from the recording, for each rank in which they may.
+    pub doubts: Vec<Doubt>,
     /// What the user has allowed, so that those commands need it too.
     pub allow: Allow,
+}
+
+/// A reason why the values of a replay may not be those of the recording.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct Doubt {
+    /// The rank that it is about, in an MPI job.
+    pub rank: Option<u32>,
+    /// The reason, such as a data race.
+    pub because: String,
 }
 
 /// What has become of a process.
@@ -47,6 +60,11 @@ pub enum Finding {
 }
 
 impl Cause {
+    /// Whether what happened at `site` may differ from the recording.
+    pub(crate) fn may_differ(&self, site: &Site) -> bool {
+        self.doubts.iter().any(|doubt| doubt.rank == site.rank)
+    }
+
     pub(crate) fn debug_command(&self) -> String {
         match self.rank {
             Some(_) if !self.has_others || self.crosses_ranks() => self.command_with(&["replay", "--gdb"], &[]),

@@ -22,6 +22,7 @@ impl Cause {
             exception: None,
             chains: Vec::new(),
             locks: self.left.clone(),
+            may_differ: self.doubts.clone(),
             notes: Vec::new(),
             debug_command: self.debug_command(),
         };

@@ -36,7 +36,7 @@ mod value;
 mod visited;
 
 pub use buffered::{Reordering, reordering};
-pub use cause::{Cause, Finding};
+pub use cause::{Cause, Doubt, Finding};
 use layout::Layout;
 use naming::Namer;
 use past::Past;
@@ -190,9 +190,9 @@ fn inspect<T>(
 ) -> Result<T, WhyError> {
     let blocked = BlockedSignals::new().map_err(EngineError::from)?;
     let divergence = RefCell::new(None);
-    let mut notify = |note| {
-        if let Note::Diverged(report) = note {
-            divergence.replace(Some(report.headline));
+    let mut notify = |note: Note| {
+        if let Some(report) = note.into_divergence(replayer.allowed()) {
+            divergence.borrow_mut().get_or_insert(report.headline);
         }
     };
     let inspector = Inspector::start(replayer, &blocked, process, &mut notify);

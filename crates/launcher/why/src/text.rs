@@ -3,7 +3,7 @@
 mod chain;
 
 use super::exception;
-use super::{Action, Cause, End, Explanation, Failure, Finding, Site, Trap};
+use super::{Action, Cause, Doubt, End, Explanation, Failure, Finding, Site, Trap};
 use relive_debuginfo::frames;
 use relive_debuginfo::names::Frame;
 use relive_languages::Language;
@@ -34,6 +34,10 @@ impl Cause {
     /// The answer as text.
     pub fn lines(&self, detail: Detail) -> Vec<String> {
         let mut lines = Vec::new();
+        for Doubt { rank, because } in &self.doubts {
+            let rank = rank.map_or_default(|rank| format!(" of rank {rank}"));
+            lines.push(format!("The marked values{rank} may differ from the recording, because {because}"));
+        }
         if detail == Detail::Full && self.has_others && !matches!(self.finding, Finding::NoFailure { .. }) {
             let program = self.process.program.iter().map(OsString::from).collect();
             let words = self.process.arguments.clone().unwrap_or(program);

@@ -4,6 +4,7 @@ use super::limit::Limit;
 use super::report::{PASSING, command, keep, open};
 use super::{HuntArgs, fences, matches, summary, with_spinner};
 use crate::cause::{self, Cause, Detail, Request};
+use crate::fidelity::Check;
 use crate::{embedded, message, output};
 use anyhow::Result;
 use indicatif::ProgressStyle;
@@ -36,7 +37,7 @@ pub(super) fn show(catch: Catch<'_>, kept: &[OsString], limit: Limit, options: &
     with_report(folder, limit.share(0.5), |report| report.places(&found.made));
     // A program that fails only its check has no failure in its trace.
     let find = |limit: Limit| {
-        let request = Request { deadline: limit.0, quiet: options.quiet, ..Request::default() };
+        let request = Request { deadline: limit.0, check: Check::Skip, quiet: options.quiet, ..Request::default() };
         (!matches!(found.failure, Failure::Check(_))).then(|| limit.within(|| cause::find(folder, &request)))
     };
     let mut cause = find(limit.share(0.5));

@@ -90,6 +90,9 @@ pub(crate) struct ReplayArgs {
     /// Exit gdb after the --gdb-command commands instead of prompting
     #[arg(long, requires = "gdb")]
     pub(crate) gdb_batch: bool,
+    /// Do not check a parallel trace for data races before a debugger shows its values, or after a divergence
+    #[arg(long)]
+    pub(crate) no_races: bool,
     /// Limit the memory of the checkpoints from which gdb goes back, such as 200M or 4G [default: 1 GB]
     #[arg(long, value_name = "SIZE", value_parser = size_or_zero)]
     pub(crate) checkpoint_memory: Option<u64>,

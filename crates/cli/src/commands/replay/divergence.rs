@@ -46,7 +46,7 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
         && manifest.environment_recorded
         && manifest.mpi.is_none()
         && !options.allow_rebuilt;
-    let race = (may_race && !options.gdb && options.serve.is_none())
+    let race = (may_race && !options.no_races && !options.gdb && options.serve.is_none())
         .then(|| detector::first_race(replayer, report, &detector::Settings::allowing(options.allow(), options.quiet)))
         .flatten();
     message::say(format_args!("likely cause: {}{}", race.as_ref().unwrap_or(&report.likely), report.timeouts));

@@ -3,6 +3,7 @@
 use super::args::ReplayArgs;
 use super::debugging::report_note;
 use crate::exit::OWN_FAILURE;
+use crate::fidelity::{self, Check};
 use crate::mpi::replay::JobReplay;
 use crate::timeline::ranks::Ranks;
 use crate::{message, output};
@@ -64,6 +65,9 @@ pub(super) fn run(job: JobReplay, options: &ReplayArgs) -> Result<u8> {
     }
     let debugged = Debugged { ranks: Ranks { job }, options, has_diverged: Cell::new(false) };
     let messages = &debugged.ranks.messages_for_debugging(&started)?;
+    for &rank in &started {
+        fidelity::warn(&debugged.ranks.open(rank)?, Check::unless(options.no_races), options.quiet)?;
+    }
     let order = &Order::of(messages, failed).map_err(|cycle| {
         anyhow!("debug the job: {cycle}; remove the folders rank-*/alone, so that they are derived together")
     })?;

@@ -4,6 +4,7 @@ use super::args::ReplayArgs;
 use super::debugging::{at_race, debug, serve};
 use super::divergence;
 use crate::exit::{self, OWN_FAILURE};
+use crate::fidelity::{self, Check};
 use crate::timeline::blocked;
 use crate::{embedded, message, missing};
 use anyhow::{Result, bail};
@@ -45,6 +46,9 @@ pub(super) fn replay_and_check(folder: &Path, options: &ReplayArgs) -> Result<(u
     let is_debugged = options.gdb || options.serve.is_some();
     if is_debugged {
         crate::open::probe(&replayer)?;
+    }
+    if is_debugged && options.at_race.is_none() && !options.allow_rebuilt {
+        fidelity::warn(&replayer, Check::unless(options.no_races), options.quiet)?;
     }
     let chosen = options.process.as_ref().map(|choice| chosen_process::resolve(choice, replayer.recording(), folder));
     let replayer = match chosen.transpose()? {

@@ -3,6 +3,7 @@
 //!
 //! A later command that stops gdb at a race looks it up here by its printed number or its fingerprint.
 
+use super::fidelity::Fidelity;
 use super::{RaceAnalysis, WatchedLines};
 use iced_x86::{Decoder, DecoderOptions};
 use relive_debuginfo::code::{CodeFile, INSTRUCTION_BYTES_MAX};
@@ -28,6 +29,9 @@ pub struct SavedRaces {
     version: u32,
     pub(crate) lines: WatchedLines,
     races: Vec<SavedRace>,
+    /// The verdict of the last analysis that covered all processes, and took nothing on trust.
+    #[serde(default)]
+    pub fidelity: Option<Fidelity>,
 }
 
 /// One saved race.
@@ -66,7 +70,7 @@ impl SavedRaces {
             let positions = race.accesses.iter().map(|access| (access.thread, access.event)).collect();
             Some(SavedRace { number: race.number, fingerprint, sites: places, headline, positions })
         });
-        Self { version: VERSION, lines: analysis.watched.clone(), races: races.collect() }
+        Self { version: VERSION, lines: analysis.watched.clone(), races: races.collect(), fidelity: None }
     }
 
     /// Saves the races in the trace `folder`, replacing earlier ones atomically.
@@ -193,7 +197,7 @@ mod tests {
             positions: Vec::new(),
         };
         let races = vec![race(1, "00000000000000aa"), race(2, "00000000000000bb")];
-        let mut known = SavedRaces { version: VERSION, lines: WatchedLines::default(), races };
+        let mut known = SavedRaces { version: VERSION, lines: WatchedLines::default(), races, fidelity: None };
         known.lines.racing.insert(5, 3);
         known.save(folder.path()).unwrap();
         let files: Vec<_> = fs::read_dir(folder.path()).unwrap().map(Result::unwrap).collect();

@@ -6,6 +6,17 @@ use relive_debuginfo::frames::{describe, user_frame};
 use relive_debuginfo::names::{Frame, Global};
 use relive_trace::races::{OPENMP_ATOMIC, OPENMP_CRITICAL};
 
+/// The headline of the race that has most likely made a replay diverge.
+pub fn first_cause(mut report: Report) -> Option<String> {
+    // A later race, or one that may be an atomic access, can be an effect of the divergence or no race at all.
+    let race = report.races.first_mut().filter(|race| race.certainty == Certainty::Certain)?;
+    // Which access comes first differs from one replay to the next.
+    if race.kind == RaceKind::Data {
+        race.accesses.sort_by_key(|access| matches!(access.kind, AccessKind::Read | AccessKind::AtomicRead));
+    }
+    Some(headline(race))
+}
+
 /// The race in one line: its kind, both locations and the object.
 pub fn headline(race: &Race) -> String {
     let [first, second] = &race.accesses;

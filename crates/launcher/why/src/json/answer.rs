@@ -1,6 +1,6 @@
 //! The types of `relive why --json`. Their doc comments are the descriptions in `docs/why.schema.json`.
 
-use crate::{Action, End, FailedCall, Rule, Subject, Trap};
+use crate::{Action, Doubt, End, FailedCall, Rule, Subject, Trap};
 use relive_timeline::FrameJson;
 use relive_timeline::locks::Report;
 use schemars::JsonSchema;
@@ -22,6 +22,8 @@ pub struct Answer {
     /// The blocked and running threads, as in `relive locks --json`: for a hang, a process that still ran, or a failure
     /// that has left threads waiting.
     pub(super) locks: Option<Report>,
+    /// Why the values may differ from the recording. It is empty if they cannot.
+    pub(super) may_differ: Vec<Doubt>,
     /// Remarks for people, such as advice on missing debug information.
     pub(super) notes: Vec<String>,
     /// The command that starts gdb for these positions.

@@ -292,7 +292,8 @@ pub(super) fn describe(cause: &Cause, chain: &Chain, detail: Detail, compact_lin
         };
         let is_of_parent = link.site.process != cause.process.number && link.site.rank.is_none();
         let process = if is_of_parent { format!("process {}, ", link.site.process) } else { String::new() };
-        lines.push(format!("  {process}{}", link_text(link)));
+        let mark = if link.action != Action::Skipped && cause.may_differ(&link.site) { "  (may differ)" } else { "" };
+        lines.push(format!("  {process}{}{mark}", link_text(link)));
         if detail == Detail::Full && !matches!(link.action, Action::Held | Action::Skipped) {
             describe_choice(cause, link, lines);
             let earlier = rows.get(index + 1).copied().flatten().filter(|it| it.action != Action::Skipped);
