@@ -71,11 +71,3 @@ fn an_executable_that_cannot_run_gets_one_line() {
         assert!(matches!(ended.code, 125 | 126) && !site.path("t").exists(), "{make}");
     }
 }
-
-#[test(full)]
-fn a_set_uid_child_is_named_when_it_goes_unrecorded() {
-    needs::ROOT.require();
-    let site = built("gcc -static", "serial/racy.c");
-    let ended = site.run("cp /bin/true q; chown 65534 q; chmod u+s q; relive record -o t sh -c './q; true'");
-    assert!(ended.code == 0 && ended.stderr.contains("./q is not recorded: it is set-id"), "{}", ended.stderr);
-}

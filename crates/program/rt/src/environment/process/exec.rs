@@ -22,7 +22,6 @@ use crate::environment::signals::exec::with_kernel_state;
 use crate::gate::replay::syscalls as replayed;
 use crate::lifecycle;
 use crate::state::control::{self, Mode};
-use crate::state::level::is_syscall_level;
 use crate::state::thread::Thread;
 use crate::state::{checked_memory, log, vfork_child};
 use crate::stream::{chunk, writer};
@@ -126,16 +125,13 @@ unsafe fn record(
         let mut stack = stack_limit().min(isize::MAX as usize);
         let mut starter = None;
         let is_found = scratch.file[0] != 0 || scratch.is_static != 0;
-        // The dynamic loader may still preload the runtime, except at the syscall level.
-        let needs_starter = scratch.filter.is_some() || is_syscall_level();
-        let is_lost = !is_found && needs_starter && filtered::starts_image(number, arguments);
+        let loses_filter = !is_found && scratch.filter.is_some() && filtered::starts_image(number, arguments);
         if let Some(handover) = proc_exe::handover()
-            && (is_found || is_lost)
+            && (is_found || loses_filter)
         {
             let found = match (scratch.is_static, scratch.is_go) {
                 _ if chunk::is_lost() || thread.vfork.is_left_out.get() => Err(Obstacle::ParentLost),
-                _ if is_lost && scratch.filter.is_some() => Err(Obstacle::Filter),
-                _ if is_lost => Err(Obstacle::OnlyKernel),
+                _ if loses_filter => Err(Obstacle::Filter),
                 _ if let Some(obstacle) = unfit => Err(obstacle),
                 (0, 0) => reach::find_stage0(CStr::from_ptr(handover.starter), control),
                 (0, _) => Err(Obstacle::Go),

@@ -48,8 +48,6 @@ pub enum Obstacle {
     LeakCheck,
     /// It inherits a seccomp filter, and the starter cannot load it. The kernel would apply the filter to the runtime.
     Filter,
-    /// The starter cannot load it.
-    OnlyKernel,
     /// It is part of a test, and might fail for this limit only when recorded.
     Limit(TightLimit),
 }
@@ -70,7 +68,6 @@ impl core::fmt::Display for Obstacle {
                 write!(f, "it is built with {}, which has no room for what records it", sanitizer.name())
             }
             Self::Filter => f.write_str("it inherits a seccomp filter, and only the kernel can load it"),
-            Self::OnlyKernel => f.write_str("it is set-id, has capabilities, is unreadable or is not for x86-64"),
             Self::LeakCheck => f.write_str(LEAK_CHECK_OBSTACLE),
             Self::Limit(limit) => limit.fmt(f),
             Self::OutOfReach(user) => write!(f, "user {user} can't open the recorder's files"),
