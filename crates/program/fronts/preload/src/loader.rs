@@ -280,7 +280,7 @@ unsafe extern "C" fn step_namespace(call: *mut Running) -> usize {
         let is_new = (*call).state == 0 && (*call).frame.args[0] != BASE && thread_mode() != Mode::Off;
         if is_new && mode() == Mode::Record {
             log::line(format_args!(
-                "the libc of a dlmopen namespace is not intercepted; if threads share it, record without --parallel"
+                "the libc of a dlmopen namespace is not intercepted; a replay may diverge if threads use it in parallel"
             ));
         } else if is_new && quirks().refuses_namespaces {
             log::line(format_args!(
