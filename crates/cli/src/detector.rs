@@ -176,7 +176,9 @@ pub(crate) fn analyse_until_stopped(
     if let Some(signal) = analysis.interrupted.filter(|&signal| signal != OUT_OF_TIME) {
         return Ok((Report::new(&analysis.found, &options), Err(exit::of_signal(signal))));
     }
-    if let Some(ordered) = ordered.filter(|_| !settings.check_before) {
+    if let Some(ordered) = ordered
+        && !settings.check_before
+    {
         save_ordered_accesses(&ordered, &analysis, settings)?;
     }
     let report = Report::new(&analysis.found, &options);

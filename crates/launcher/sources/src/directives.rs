@@ -89,7 +89,7 @@ pub fn includes(tokens: &[Token<'_>]) -> Vec<Include> {
         {
             guard.is_unsure = false;
         }
-        tested = name.filter(|_| keyword.text.starts_with("if"));
+        tested = if keyword.text.starts_with("if") { name } else { None };
         if let ("include" | "include_next", [header, ..]) = (keyword.text, operands)
             && !open.iter().any(|conditional| conditional.is_skipped)
         {

@@ -70,7 +70,10 @@ impl Saved {
 
     fn end_call(&mut self) {
         self.calls -= 1;
-        for (signal, action) in IGNORED.into_iter().zip(&mut self.actions).filter(|_| self.calls == 0) {
+        if self.calls > 0 {
+            return;
+        }
+        for (signal, action) in IGNORED.into_iter().zip(&mut self.actions) {
             // SAFETY: libc has filled the action.
             unsafe { call::sigaction(signal, pointer(action), null_mut()) };
         }
