@@ -14,6 +14,7 @@ mod fault;
 pub mod jumps;
 mod patched_sites;
 mod searched;
+pub mod state_masks;
 pub mod tsc_trap;
 
 use crate::analysis::decode::{Instruction, MAX_INSTRUCTION_BYTES};

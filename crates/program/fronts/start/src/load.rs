@@ -70,7 +70,11 @@ pub(crate) fn program(path: &CStr, fd: u32, head: &[u8], scratch: &mut Scratch, 
     };
     let loader = match opened {
         Some((name, file)) => map_loader(name, file, handover),
-        None if is_syscall_level => Mapped { bias: 0, ..own },
+        None if is_syscall_level => {
+            // The program is a loader, or has the loader's code for `dlopen`.
+            limit_saved_state((&elf, head), bias);
+            Mapped { bias: 0, ..own }
+        }
         None => fail(path, "it is statically linked", 0),
     };
     if !elf.position_independent
@@ -112,8 +116,16 @@ fn map_loader(name: &CStr, (fd, head): (u32, &[u8]), handover: &mut Handover) ->
         0
     };
     let mapped = map_at(name, fd, (&elf, head), bias, handover.patched_sites);
+    limit_saved_state((&elf, head), bias);
     syscall::close(fd);
     mapped
+}
+
+fn limit_saved_state((elf, head): (&Elf, &[u8]), bias: usize) {
+    let is_code = |segment: &Segment| segment.kind == LOAD && segment.flags == READABLE | EXECUTABLE;
+    let code = elf.segments(head).filter(is_code).map(|segment| (bias.wrapping_add(segment.address), segment.in_file));
+    // SAFETY: the file was just mapped with this bias.
+    unsafe { nondet::limit_saved_state(code.map(|(start, bytes)| start..start + bytes)) };
 }
 
 pub(crate) fn map_at(

@@ -11,9 +11,9 @@ use core::ops::Range;
 use core::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64, Ordering};
 use relive_patch::analysis::functions::File;
 use relive_patch::handover::Handover;
-use relive_patch::nondet::{self, Kind, NondetResult, PatchedSites, ScanCache};
+use relive_patch::nondet::{self, Kind, NondetResult, PatchedSites, ScanCache, state_masks};
 use relive_patch::old_rules;
-use relive_sys::abi::cpuid::restrict_hwcap2;
+use relive_sys::abi::cpuid::{enabled_state, live_state, restrict_hwcap2};
 use relive_sys::image::address_map::{CONTROL, HANDOVER};
 use relive_sys::linux::constants::{READ_WRITE, SIGILL};
 use relive_sys::linux::signal::{self, Context, Info};
@@ -90,6 +90,24 @@ pub(crate) fn hwcap2(value: usize) -> usize {
     match control_block().and_then(cpuid_table) {
         Some(leaves) if !quirks().lacks_processor_state => restrict_hwcap2(leaves, value),
         _ => value,
+    }
+}
+
+/// In a replay, keeps the dynamic loader whose code is at `ranges` from saving registers that the recording lacked.
+///
+/// # Safety
+/// The ranges must be private, executable mappings that have not run yet.
+pub(crate) unsafe fn limit_saved_state(ranges: impl Iterator<Item = Range<usize>>) {
+    let replay = control_block().filter(|control| control.mode.load(Ordering::Relaxed) == mode::REPLAY);
+    // The oldest tables do not say what the recording had.
+    let recorded = replay.and_then(cpuid_table).map_or(0, enabled_state);
+    if recorded == 0 {
+        return;
+    }
+    let extra = (live_state().unwrap_or(0) & !recorded) as u32;
+    if extra != 0 {
+        // SAFETY: guaranteed by the caller; only one thread runs.
+        ranges.for_each(|range| unsafe { state_masks::remove(&range, extra) });
     }
 }
 

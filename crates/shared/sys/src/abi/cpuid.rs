@@ -25,7 +25,6 @@ fn cpuid(leaf: u32, subleaf: u32) -> [u32; 4] {
 /// Queries all leaves and subleaves of this processor, and calls `visit` with each.
 pub fn each_leaf(mut visit: impl FnMut(Leaf)) {
     const UNDER_HYPERVISOR: u32 = 1 << 31;
-    const HAS_STATE: u32 = 1 << 27;
     let mut keep = |leaf: u32, subleaf: u32, values: [u32; 4]| {
         let [a, b, c, d] = values;
         visit([leaf, subleaf, a, b, c, d]);
@@ -36,14 +35,21 @@ pub fn each_leaf(mut visit: impl FnMut(Leaf)) {
         each_in(HYPERVISOR, &mut keep);
     }
     each_in(EXTENDED, &mut keep);
-    if features & HAS_STATE != 0 {
-        let (low, high): (u32, u32);
-        // SAFETY: `cpuid` has just reported that `xgetbv` is available, and user code may read XCR0.
-        unsafe {
-            core::arch::asm!("xgetbv", in("ecx") 0, out("eax") low, out("edx") high, options(nomem, nostack));
-        }
-        keep(STATE, NO_SUBLEAF, [low, 0, 0, high]);
+    if let Some(state) = live_state() {
+        keep(STATE, NO_SUBLEAF, [state as u32, 0, 0, (state >> 32) as u32]);
     }
+}
+
+/// The state components that the kernel has enabled on this processor (XCR0), if it has `xsave`.
+pub fn live_state() -> Option<u64> {
+    const HAS_STATE: u32 = 1 << 27;
+    if cpuid(1, 0)[2] & HAS_STATE == 0 {
+        return None;
+    }
+    let (low, high): (u32, u32);
+    // SAFETY: `cpuid` has just reported that `xgetbv` is available, and user code may read XCR0.
+    unsafe { core::arch::asm!("xgetbv", in("ecx") 0, out("eax") low, out("edx") high, options(nomem, nostack)) };
+    Some(u64::from(high) << 32 | u64::from(low))
 }
 
 fn each_basic(keep: &mut impl FnMut(u32, u32, [u32; 4])) {
