@@ -83,6 +83,14 @@ fn the_program_shares_neither_a_plug_in_nor_its_streams_with_the_library() {
 }
 
 #[test(full)]
+fn threads_use_a_local_static_from_before_their_start() {
+    let site = Mpi::Mpich.site();
+    site.run("$MPICC -x c++ -pthread -o guest \"$GUESTS\"/mpi/local_static.cc -lstdc++").expect_code(0);
+    replays(&site, "-n 1 ./guest");
+    assert_eq!(site.run("relive replay T").text(), "100001 100001\n");
+}
+
+#[test(full)]
 fn the_threads_of_openblas_take_turns_or_get_one_warning() {
     needs::MPI4PY.require();
     needs::NUMPY.require();

@@ -58,7 +58,7 @@ impl Guard {
     fn found_done(&self) {
         match mode() {
             Mode::Off => self.open.store(1, Ordering::Release),
-            _ if is_single_threaded() => self.open.store(1, Ordering::Release),
+            _ if is_single_threaded() || is_rank_without_threads() => self.open.store(1, Ordering::Release),
             Mode::Replay => {}
             Mode::Record => {
                 let calls = self.calls.load(Ordering::Relaxed).wrapping_add(1);
@@ -74,6 +74,12 @@ impl Guard {
         thread::current_if_known().is_some_and(|thread| !thread.serial.is_on())
             && once::all_threads_reached(once::clock_of(&self.state).clock.load(Ordering::Acquire))
     }
+}
+
+/// `MPI_Init` ends libc's single-threaded state for the library's threads. The rank may still come under the scheduler
+/// later, so until then both modes must open the same guards.
+fn is_rank_without_threads() -> bool {
+    thread::current_if_known().is_some_and(|thread| thread.was_always_single_threaded() && !thread.serial.is_on())
 }
 
 front!(
