@@ -81,10 +81,8 @@ pub(crate) enum RacesFormat {
 
 /// Names the data race that has most likely caused the divergence `diverged`, if that takes less than a minute.
 pub(crate) fn first_race(replayer: &Replayer, diverged: &DivergenceReport, settings: &Settings<'_>) -> Option<String> {
-    if diverged.stuck_spin.is_some() {
-        return None;
-    }
-    relive_race_reports::text::first_cause(report_within(replayer.folder(), settings, BEHIND_DIVERGENCE)?)
+    let (replayer, options, progress) = limited(replayer.folder(), settings, BEHIND_DIVERGENCE)?;
+    races::cause_of_divergence(replayer, &options, diverged.stuck_spin, &mut |_| progress.bar.reset()).ok()?
 }
 
 /// The limit on the search for the race behind a divergence. After it the report names only the command that searches on.
@@ -92,11 +90,13 @@ const BEHIND_DIVERGENCE: Duration = Duration::from_secs(45);
 
 /// The races that the detector finds in the trace in `folder` within a few seconds.
 pub(crate) fn quick_report(folder: &Path, settings: &Settings<'_>) -> Option<Report> {
-    report_within(folder, settings, Duration::from_secs(5))
+    let (replayer, options, progress) = limited(folder, settings, Duration::from_secs(5))?;
+    let analysis = run_passes(replayer, &options, AnalysisExtras::default(), &progress.bar, |_| {}).ok()?;
+    Some(Report::new(&analysis.found, &options))
 }
 
-/// The races that the detector finds within `time`. A recording that is too long for that gets no report.
-fn report_within(folder: &Path, settings: &Settings<'_>, time: Duration) -> Option<Report> {
+/// Prepares an analysis that ends after `time`, unless the recording is too long for that.
+fn limited(folder: &Path, settings: &Settings<'_>, time: Duration) -> Option<(Replayer, Options, ReplayBar)> {
     /// The detector slows a program down at least so many times.
     const SLOWDOWN: u32 = 5;
     let replayer = Replayer::open(folder, &embedded::runtime().ok()?, settings.allow).ok()?;
@@ -107,8 +107,7 @@ fn report_within(folder: &Path, settings: &Settings<'_>, time: Duration) -> Opti
     let replayer = replayer.until(Instant::now() + time);
     let progress = ReplayBar::of(&replayer, "looking for a data race ", settings.quiet).ok()?;
     let options = with_sources(Options::default(), &replayer);
-    let analysis = run_passes(replayer, &options, AnalysisExtras::default(), &progress.bar, |_| {}).ok()?;
-    Some(Report::new(&analysis.found, &options))
+    Some((replayer, options, progress))
 }
 
 /// The races of the trace in `folder`: those that the last analysis has saved, or else those of a new one. Returns `None`

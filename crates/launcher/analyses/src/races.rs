@@ -23,11 +23,13 @@ use identify::Identification;
 use ordering::PlainReplay;
 use relive_binaries::ordered_accesses::OrderedAccesses;
 use relive_processes::restrictions;
-use relive_race_reports::Options;
 use relive_race_reports::raw::{NO_THREAD, RawDivergence, RawReport, RawThread, RawUnobserved, RawUnplaced};
+use relive_race_reports::text::first_cause;
+use relive_race_reports::{Options, Report};
 use relive_session::replay::{Ending, Policy, ReplayError, Replayed, Replayer};
 use relive_store::source_facts;
 use relive_trace::control::flag;
+use relive_trace::manifest::Level;
 use relive_trace::races::{FOUND, RESULTS};
 use scratch::{Scratch, take_result_files};
 use serde::{Deserialize, Serialize};
@@ -80,6 +82,8 @@ pub struct RaceAnalysis {
     pub ordering: bool,
     /// Whether the recording replays without divergence. Always `false` if that was not tested.
     pub replays: bool,
+    /// Where plain instructions access atomic variables or racing bytes, although the recording does not order them.
+    pub(crate) unordered: Option<String>,
     pub(crate) watched: WatchedLines,
 }
 
@@ -111,6 +115,26 @@ pub fn analyse(
 ) -> Result<RaceAnalysis, ReplayError> {
     restrictions::check_detector().map_err(ReplayError::Restricted)?;
     Detector { is_learning: extras.ordering_first, ..Detector::new(replayer.silent()) }.run(options, extras, on_pass)
+}
+
+/// Names the race that has most likely made a replay diverge. `stuck_spin` is from the report of that divergence.
+///
+/// # Errors
+/// As for [`analyse`].
+pub fn cause_of_divergence(
+    replayer: Replayer,
+    options: &Options,
+    stuck_spin: Option<(u32, u64)>,
+    on_pass: &mut dyn FnMut(Pass),
+) -> Result<Option<String>, ReplayError> {
+    restrictions::check_detector().map_err(ReplayError::Restricted)?;
+    let accesses = replayer.recording().manifest.level == Level::Atomics;
+    let mut detector = Detector::new(replayer.silent());
+    detector.replayer.instrument_mut().stuck_spin = stuck_spin;
+    let extras = AnalysisExtras { accesses, ordering_first: false };
+    let analysis = detector.run_passes(options, extras, &PlainReplay::Unknown, on_pass)?;
+    let atomic = |places| format!("a race on an atomic variable: {}", fidelity::unordered_at(places));
+    Ok(first_cause(Report::new(&analysis.found, options)).or(analysis.unordered.as_deref().map(atomic)))
 }
 
 /// The replays of one race analysis.
@@ -149,13 +173,23 @@ impl Detector {
             }
             PlainReplay::Unknown | PlainReplay::AsRecorded => {}
         }
-        let (analysis, is_partial) = self.run_both_passes(options, extras, &plain, on_pass)?;
+        self.run_passes(options, extras, &plain, on_pass)
+    }
+
+    fn run_passes(
+        &mut self,
+        options: &Options,
+        extras: AnalysisExtras,
+        plain: &PlainReplay,
+        on_pass: &mut dyn FnMut(Pass),
+    ) -> Result<RaceAnalysis, ReplayError> {
+        let (analysis, is_partial) = self.run_both_passes(options, extras, plain, on_pass)?;
         if !is_partial || !analysis.found.races.is_empty() {
             return Ok(analysis);
         }
         // The detection pass diverged but the identification pass did not. That is a matter of chance, so another
         // detection pass may get further.
-        self.run_both_passes(options, extras, &plain, on_pass).map(|(analysis, _)| analysis)
+        self.run_both_passes(options, extras, plain, on_pass).map(|(analysis, _)| analysis)
     }
 
     /// Runs both passes. The flag is `true` if the detection pass diverged but the identification pass reached the end,
@@ -224,10 +258,12 @@ impl Detector {
         let learnt = ordering.unwrap_or(
             folder.read_accesses(self.known_unless(replays), &self.replayer.recorded()).map_err(ReplayError::Races)?,
         );
+        let ordered = OrderedAccesses::from_manifest(&self.replayer.recording().manifest.accesses);
+        let unordered = learnt.clone().without(&ordered).places();
         // A recording that already replays needs no more ordered accesses, which would slow later recordings down.
         let learns = extras.ordering_first || matches!(plain, PlainReplay::Diverges { .. });
-        let (ordering, learnt) = (false, if learns { learnt } else { OrderedAccesses::default() });
-        Ok((RaceAnalysis { found, interrupted, accesses: learnt, ordering, replays, watched }, is_partial))
+        let accesses = if learns { learnt } else { OrderedAccesses::default() };
+        Ok((RaceAnalysis { found, interrupted, accesses, ordering: false, replays, unordered, watched }, is_partial))
     }
 
     /// Runs one pass. If it is interrupted, its gaps say how far it got.

@@ -5,6 +5,7 @@
 //! declares other accesses atomic, so those need no learning and are not saved in the lists (`declared`). A trace's
 //! manifest stores the accesses that its recording ordered.
 
+use relive_debuginfo::printable::printable;
 use relive_trace::control::ACCESSES_MAX;
 use relive_trace::manifest::Accesses;
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,6 +110,21 @@ impl OrderedAccesses {
             files.entry(file).or_insert_with(|| (path(), Vec::new())).1.push(offset);
         }
         files
+    }
+
+    /// Names the first few accesses by their files and their offsets there, as in `a+0x12 and a+0x34`.
+    pub fn places(&self) -> Option<String> {
+        const NAMED_MAX: usize = 3;
+        let place = |[file, offset]: &[u64; 2]| {
+            let name = self.files.get(file).and_then(|path| path.file_name()).unwrap_or_default();
+            format!("{}+{offset:#x}", printable(name.to_string_lossy().into_owned()))
+        };
+        let mut places: Vec<String> = self.accesses.iter().take(NAMED_MAX).map(place).collect();
+        if self.accesses.len() > NAMED_MAX {
+            places.push(format!("{} more", self.accesses.len() - NAMED_MAX));
+        }
+        let last = places.pop()?;
+        Some(if places.is_empty() { last } else { format!("{} and {last}", places.join(", ")) })
     }
 
     /// The accesses in the form that a manifest stores.

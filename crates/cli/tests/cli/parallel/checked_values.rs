@@ -63,3 +63,27 @@ fn a_default_trace_needs_no_check() {
         !logged.text().contains(MARK) && !logged.stderr.contains("may differ") && !site.path("t/races.json").exists()
     );
 }
+
+#[test(full)]
+fn an_atomic_load_is_trusted_only_if_the_recording_orders_it() {
+    for (flag, is_trusted) in [("-g", true), ("-g0", false)] {
+        let site = Site::new();
+        site.run(&format!("cc {flag} -O1 -pthread -o load $GUESTS/parallel/atomic_load.c")).expect_code(0);
+        site.run("relive record -q --parallel -o t ./load").expect_code(0);
+        let report = site.run("relive why --value sum t").text();
+        assert!(report.contains("sum held"), "{report}");
+        assert_eq!(report.contains("does not order the plain accesses at load+0x"), !is_trusted, "{report}");
+        assert_eq!(report.contains(MARK), !is_trusted, "{report}");
+    }
+}
+
+#[test(full)]
+fn a_divergence_names_an_atomic_load_that_the_recording_does_not_order() {
+    let site = Site::new();
+    site.run("cc -O1 -pthread -o load $GUESTS/parallel/atomic_load.c").expect_code(0);
+    // A replay may come to the recorded sum by chance.
+    let mut replays =
+        (0..100).map(|_| site.run("rm -rf t; relive record -q --parallel -o t ./load print; relive replay t"));
+    let diverged = replays.find(|replay| replay.code != 0).expect("a divergence").expect_code(125);
+    expect_message(&diverged, &["likely cause: a race on an atomic variable", "load+0x"]);
+}

@@ -22,6 +22,8 @@ pub enum Fidelity {
     PossibleRace(String),
     /// Threads share atomic variables, and the level of the trace does not order them.
     UnorderedAtomics,
+    /// Plain instructions at these places access atomic variables, and the recording has not known to order them.
+    UnorderedAccesses(String),
     /// The analysis has found no race, but has not seen the whole run.
     Incomplete,
 }
@@ -36,7 +38,7 @@ impl Fidelity {
             (None, Some(race)) => Self::PossibleRace(headline(race)),
             _ if report.verdict() != Verdict::Clean => Self::Incomplete,
             _ if has_atomics && level != Level::Atomics => Self::UnorderedAtomics,
-            _ => Self::Exact,
+            _ => analysis.unordered.clone().map_or(Self::Exact, Self::UnorderedAccesses),
         }
     }
 
@@ -49,9 +51,16 @@ impl Fidelity {
             Self::UnorderedAtomics => {
                 "its threads share atomic variables, which the sync level does not order".to_owned()
             }
+            Self::UnorderedAccesses(places) => {
+                format!("its threads share an atomic variable, and {}", unordered_at(places))
+            }
             Self::Incomplete => "the search for data races could not cover the whole run".to_owned(),
         })
     }
+}
+
+pub(super) fn unordered_at(places: &str) -> String {
+    format!("the recording does not order the plain accesses at {places}")
 }
 
 /// What to do if a trace has no verdict yet.

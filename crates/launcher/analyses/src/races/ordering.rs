@@ -68,6 +68,7 @@ impl Detector {
             accesses: learnt,
             ordering: true,
             replays: false,
+            unordered: None,
             watched,
         }))
     }
