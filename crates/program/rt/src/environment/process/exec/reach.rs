@@ -57,9 +57,9 @@ impl core::fmt::Display for Obstacle {
         match self {
             Self::Secure => f.write_str("real and effective user or group differ, so preloading is switched off"),
             Self::Static => f.write_str("it is statically linked; --level syscall records it"),
-            Self::Sandbox => {
-                f.write_str("the recorder has exited, or a sandbox hides it; run relive inside the sandbox")
-            }
+            Self::Sandbox => f.write_str(
+                "the recorder has exited, or a sandbox hides it; run relive inside the sandbox, or turn that off",
+            ),
             Self::ParentLost => f.write_str("the process that starts it is not recorded"),
             Self::Go => {
                 f.write_str("it is a Go program, whose stacks are too small for this level; --level syscall records it")
