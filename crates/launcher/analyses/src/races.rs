@@ -82,7 +82,7 @@ pub struct RaceAnalysis {
     pub ordering: bool,
     /// Whether the recording replays without divergence. Always `false` if that was not tested.
     pub replays: bool,
-    /// Where plain instructions access atomic variables or racing bytes, although the recording does not order them.
+    /// Where plain instructions access atomic variables, although the recording does not order them.
     pub(crate) unordered: Option<String>,
     pub(crate) watched: WatchedLines,
 }
@@ -255,14 +255,13 @@ impl Detector {
         coverage::add_gaps(&mut found, first_gaps.into_iter().chain(last.gaps));
         found.broken_off = coverage::broken_off(self.replayer.recording());
         let interrupted = if let Ending::Interrupted(signal) = last.ending { Some(signal) } else { None };
-        let learnt = ordering.unwrap_or(
-            folder.read_accesses(self.known_unless(replays), &self.replayer.recorded()).map_err(ReplayError::Races)?,
-        );
+        let (learnt, atomic) =
+            folder.read_accesses(self.known_unless(replays), &self.replayer.recorded()).map_err(ReplayError::Races)?;
         let ordered = OrderedAccesses::from_manifest(&self.replayer.recording().manifest.accesses);
-        let unordered = learnt.clone().without(&ordered).places();
+        let unordered = atomic.without(&ordered).places();
         // A recording that already replays needs no more ordered accesses, which would slow later recordings down.
         let learns = extras.ordering_first || matches!(plain, PlainReplay::Diverges { .. });
-        let accesses = if learns { learnt } else { OrderedAccesses::default() };
+        let accesses = if learns { ordering.unwrap_or(learnt) } else { OrderedAccesses::default() };
         Ok((RaceAnalysis { found, interrupted, accesses, ordering: false, replays, unordered, watched }, is_partial))
     }
 

@@ -19,8 +19,9 @@ pub const RESULTS: &str = "told";
 /// Name prefix of the lists of instructions that accessed racing bytes or synchronisation variables in the
 /// identification pass. Each process image writes `learnt-N`.
 ///
-/// A record is [`word::ORDERED_ACCESS`] or [`word::RACED`], the file's [`crate::accesses::key`], and the instruction's
-/// offset. The first record for a file is preceded by its path, in [`word::FILE_PATH`] records.
+/// A record is [`word::ORDERED_ACCESS`], [`word::ON_ATOMIC_VARIABLE`] or [`word::RACED`], the file's
+/// [`crate::accesses::key`], and the instruction's offset. The first record for a file is preceded by its path, in
+/// [`word::FILE_PATH`] records.
 pub const ORDERED_ACCESS: &str = "learnt";
 
 /// Stands for the address of the lock of OpenMP's critical section without a name. No object is in the first page.
@@ -104,6 +105,9 @@ pub mod word {
 
     /// An instruction accesses racing bytes or a synchronisation variable.
     pub const ORDERED_ACCESS: u64 = 12;
+
+    /// Like [`ORDERED_ACCESS`], if an atomic read-modify-write has touched the bytes, and so has more than one thread.
+    pub const ON_ATOMIC_VARIABLE: u64 = 28;
 
     /// An instruction races, but would not if the instructions of other records were ordered.
     pub const RACED: u64 = 17;

@@ -58,7 +58,7 @@ impl Detector {
         let task =
             Identification { folder, before, variables: watched.variables.clone(), options, bytes: watched.bytes() };
         let (found, last) = self.identification_pass(&task, &mut watched, on_pass)?;
-        let learnt =
+        let (learnt, _) =
             folder.read_accesses(self.known_unless(false), &self.replayer.recorded()).map_err(ReplayError::Races)?;
         let interrupted = if let Ending::Interrupted(signal) = last.ending { Some(signal) } else { None };
         let is_new = OrderedAccesses::from_manifest(&self.replayer.recording().manifest.accesses).merge(&learnt) > 0;
@@ -105,19 +105,20 @@ impl Detector {
 impl Scratch {
     /// Returns the accesses to order that the identification pass found. Normally these are only the accesses whose
     /// order implies that of the other racing ones. If `known` already contains all of them, every racing access is
-    /// added.
+    /// added. The second result has those that access atomic variables.
     pub(super) fn read_accesses(
         &self,
         known: Option<&[Accesses]>,
         recorded: &RecordedPaths,
-    ) -> io::Result<OrderedAccesses> {
-        let (mut learnt, mut all) = (OrderedAccesses::default(), OrderedAccesses::default());
+    ) -> io::Result<(OrderedAccesses, OrderedAccesses)> {
+        let [mut learnt, mut all, mut atomic] = <[OrderedAccesses; 3]>::default();
         for words in take_result_files(&self.0, ORDERED_ACCESS)? {
             let mut paths: BTreeMap<u64, Vec<u8>> = BTreeMap::new();
             for record in words.as_chunks::<{ word::COUNT }>().0 {
                 match *record {
                     [word::FILE_PATH, file, part] => paths.entry(file).or_default().extend(part.to_le_bytes()),
                     [word::RACED, file, at] => _ = all.add([[file, at]]),
+                    [word::ON_ATOMIC_VARIABLE, file, at] => _ = atomic.add([[file, at]]),
                     [_, file, at] => _ = learnt.add([[file, at]]),
                 }
             }
@@ -125,13 +126,15 @@ impl Scratch {
                 let end = path.iter().position(|byte| *byte == 0).unwrap_or(path.len());
                 let path = Path::new(OsStr::from_bytes(&path[..end]));
                 let path = recorded.path(path).unwrap_or_else(|| path.to_owned());
-                learnt.set_path(file, &path);
-                all.set_path(file, &path);
+                for accesses in [&mut learnt, &mut all, &mut atomic] {
+                    accesses.set_path(file, &path);
+                }
             }
         }
+        learnt.merge(&atomic);
         if known.is_some_and(|known| OrderedAccesses::from_manifest(known).merge(&learnt) == 0) {
             learnt.merge(&all);
         }
-        Ok(learnt)
+        Ok((learnt, atomic))
     }
 }

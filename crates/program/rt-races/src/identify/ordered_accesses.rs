@@ -50,10 +50,8 @@ pub(super) struct OrderedAccessCollector {
 
 /// What has been written to the result file.
 struct Noted {
-    /// The addresses of the instructions to order.
-    known: BTreeSet<u64>,
-    /// The addresses of the instructions listed separately as having raced in the detection pass.
-    raced: BTreeSet<u64>,
+    /// The kind of each record, and the address of its instruction.
+    known: BTreeSet<(u64, u64)>,
     /// The keys of the files whose paths have been written.
     files: BTreeSet<u64>,
     result_file: ResultFile,
@@ -84,12 +82,8 @@ impl OrderedAccessCollector {
     pub(super) fn new() -> Self {
         let is_wanted = control::has_flag(flag::ATOMICS);
         let sampler = control::has_flag(flag::COLLECT_ACCESSES).then(Sampler::default);
-        let noted = Noted {
-            known: BTreeSet::new(),
-            raced: BTreeSet::new(),
-            files: BTreeSet::new(),
-            result_file: ResultFile::new(ORDERED_ACCESS),
-        };
+        let noted =
+            Noted { known: BTreeSet::new(), files: BTreeSet::new(), result_file: ResultFile::new(ORDERED_ACCESS) };
         Self { is_wanted, lifetimes: Lifetimes::default(), raced: BTreeMap::new(), noted, sampler }
     }
 
@@ -136,7 +130,9 @@ impl OrderedAccessCollector {
             noted.note(word::RACED, access.instruction);
         }
         lifetimes.end(&(stack..used));
-        lifetimes.access(access, watched, &mut |instruction| noted.note(word::ORDERED_ACCESS, instruction));
+        lifetimes.access(access, watched, &mut |instruction, is_variable| {
+            noted.note(if is_variable { word::ON_ATOMIC_VARIABLE } else { word::ORDERED_ACCESS }, instruction);
+        });
     }
 
     /// Forgets the earlier accesses to a range that has been allocated again.
@@ -184,9 +180,8 @@ fn encode_path(key: u64, path: &[u8]) -> Vec<u64> {
 impl Noted {
     /// Writes an instruction's file and offset to the result file, once.
     fn note(&mut self, what: u64, ip: u64) {
-        let Self { known, raced, files, result_file } = self;
-        let is_new = if what == word::ORDERED_ACCESS { known.insert(ip) } else { raced.insert(ip) };
-        if is_new && !access_tool::is_of_runtime(ip) {
+        let Self { known, files, result_file } = self;
+        if known.insert((what, ip)) && !access_tool::is_of_runtime(ip) {
             write(what, ip, files, result_file);
         }
     }

@@ -53,15 +53,15 @@ impl Lifetimes {
     }
 
     /// Handles an access. `watched` returns the watched bytes of a line. `counts` receives the instructions that are
-    /// now known to access a variable.
-    pub(super) fn access(&mut self, access: &Access, watched: impl Fn(u64) -> u64, counts: &mut impl FnMut(u64)) {
+    /// now known to count, and whether that is because they access a variable.
+    pub(super) fn access(&mut self, access: &Access, watched: impl Fn(u64) -> u64, counts: &mut impl FnMut(u64, bool)) {
         for (line, bytes) in split_lines(access.range.clone()) {
             let bytes = bytes & watched(line);
             if self.always.get(&line).is_some_and(|always| always & bytes != 0) {
-                counts(access.instruction);
+                counts(access.instruction, false);
             }
             if bytes != 0 {
-                Lifetime::access(self.lines.entry(line).or_default(), access, bytes, counts);
+                Lifetime::access(self.lines.entry(line).or_default(), access, bytes, &mut |which| counts(which, true));
             }
         }
     }
@@ -122,8 +122,9 @@ mod tests {
             match thread {
                 Some(thread) => {
                     let access = Access { thread, instruction, range, atomic_rmw };
-                    lifetimes
-                        .access(&access, |line| if line < 4 { u64::MAX } else { 0 }, &mut |which| counted.push(which));
+                    lifetimes.access(&access, |line| if line < 4 { u64::MAX } else { 0 }, &mut |which, _| {
+                        counted.push(which)
+                    });
                 }
                 None => lifetimes.end(&range),
             }
