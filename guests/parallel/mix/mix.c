@@ -8,7 +8,8 @@
 
 enum { WORKERS_MAX = 4, STEPS_MAX = 24, CALLS = sizeof calls / sizeof *calls };
 
-static const char *const ends[] = {"return", "exit", "thread_exit", "_exit", "quick_exit", "exec", "thread_exec", "abort", "last"};
+static const char *const ends[] = {"return", "exit",        "thread_exit", "_exit", "quick_exit",
+                                   "exec",   "thread_exec", "abort",       "last",  "kill"};
 enum { ENDS = sizeof ends / sizeof *ends };
 
 static uint64_t seed;
@@ -57,6 +58,8 @@ static void *finish(void *unused)
         quick_exit(5);
     if (is(end, "abort"))
         abort();
+    if (is(end, "kill"))
+        kill(getpid(), SIGKILL);
     execl(own_path, own_path, "again", (char *)NULL);
     must_be(!"execl");
     return unused;

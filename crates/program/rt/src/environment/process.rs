@@ -350,6 +350,10 @@ pub(super) unsafe fn send(number: usize, arguments: &[usize; 6]) -> isize {
         if ends_by_itself() && is_left_to_kernel(signal) {
             return 0;
         }
+        // Other threads ran until the kernel ended them. No handler can wait for them here, as it does for other signals.
+        if signal == constants::SIGKILL as usize && vfork_child::is_own_process() {
+            lifecycle::wait_for_all();
+        }
         given[0] = target as usize;
         if number == TGKILL {
             given[1] = live_tid(arguments[1] as u32, target) as usize;

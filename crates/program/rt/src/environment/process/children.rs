@@ -299,19 +299,32 @@ fn has_exited(recorded: u32) -> bool {
     image.is_some_and(|image| image.end == layout::end::EXITED && image.ends_by_itself())
 }
 
+/// The thread whose `execve` leads to `image`, until that has started. An image without records shows no progress itself.
+fn thread_before_exec(image: u32) -> Option<u32> {
+    let plan = control::plan();
+    let first = plan.process(image).main_thread;
+    let is_replacement = successor(parent_of(image)?) == Some(image);
+    let has_started = control::turns().get(first as usize)?.tid.load(Ordering::Acquire) != 0;
+    (is_replacement && !has_started).then(|| plan.thread(first).parent)
+}
+
 /// Whether the process with this recorded pid has replayed all its records.
 fn has_run_all(recorded: u32) -> bool {
     let Some(image) = last_image(recorded) else { return true };
     let plan = control::plan();
+    let replacing_thread = thread_before_exec(image);
     (0..).zip(control::turns()).all(|(index, slot)| {
         let recorded = plan.thread(index);
+        let is_done = slot.is_done.load(Ordering::Acquire) != 0
+            || matches!(slot.state.load(Ordering::Acquire), turn::PARKED | turn::ENDED);
+        if Some(index) == replacing_thread {
+            return is_done;
+        }
         if recorded.process != image {
             // A child that the process created last of all must have started.
             let is_child = recorded.parent != NONE && plan.thread(recorded.parent).process == image;
             return !is_child || slot.tid.load(Ordering::Acquire) != 0;
         }
-        let has_nothing = recorded.events == 0 && recorded.stream_len == 0;
-        let is_done = slot.is_done.load(Ordering::Acquire) != 0;
-        has_nothing || is_done || matches!(slot.state.load(Ordering::Acquire), turn::PARKED | turn::ENDED)
+        is_done || recorded.events == 0 && recorded.stream_len == 0
     })
 }
