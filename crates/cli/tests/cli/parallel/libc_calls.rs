@@ -80,7 +80,7 @@ fn relive_waits_only_where_glibc_would() {
 
 #[test(full)]
 fn a_process_ends_while_threads_are_inside_libc() {
-    replay(&["return prints", "thread_exit prints opens complains", "thread_exec joins opens"]);
+    replay(&["return prints", "thread_exit prints opens complains", "thread_exec joins opens", "kill prints locks"]);
 }
 
 #[test(full)]
@@ -91,4 +91,13 @@ fn cancellations_and_timers_act_as_in_glibc() {
 #[test(full)]
 fn the_list_of_modules_is_read_in_order() {
     replay(&["_exit walks loads"]);
+}
+
+#[test(full)]
+fn a_thread_is_cancelled_at_any_moment_of_its_system_calls() {
+    let site = Site::new();
+    site.run("cc -g -O1 -pthread -o busy $GUESTS/parallel/cancelled_busy.c").expect_code(0);
+    let recorded = site.run("relive record -q --parallel -o t ./busy").expect_code(0);
+    assert_eq!(recorded.text().lines().count(), 200);
+    assert_eq!(site.run("relive replay t").expect_code(0).text(), recorded.text());
 }

@@ -1,6 +1,7 @@
 //! Applies the patches of `relive-patch` to the program's code, and handles the calls and faults that they cause.
 
 pub mod atomics;
+pub(crate) mod cancel_signal;
 pub(crate) mod cancellation;
 pub(crate) mod faults;
 pub(crate) mod jit;

@@ -3,7 +3,7 @@
 //! These versions make each cancellable system call in one stub, `__syscall_cancel_arch`, which tests the thread's
 //! "cancelled" bit and then executes `syscall`. Their SIGCANCEL handler cancels the thread only if the PC lies between
 //! those two instructions, so a call that has taken effect is never cancelled. The runtime executes the `syscall`
-//! elsewhere, and so needs the same pair itself: [`call`] tests the bit and makes the call, and [`on_signal`] moves a
+//! elsewhere, and so needs the same pair itself: [`call`] tests the bit and makes the call, and [`repeat_test`] moves a
 //! PC between the two back to the test. A call that the kernel would restart has its PC on the `syscall`; any other
 //! returns `EINTR`.
 
@@ -11,10 +11,8 @@ use core::arch::global_asm;
 use core::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use relive_sys::abi::tls;
 use relive_sys::image::real_symbol::{glibc_minor, next_symbol};
-use relive_sys::linux::constants::{SIG_IGN, errno};
-use relive_sys::linux::signal::{Context, Info};
-use relive_sys::linux::syscall::number::RT_SIGACTION;
-use relive_sys::linux::syscall::syscall6;
+use relive_sys::linux::constants::errno;
+use relive_sys::linux::signal::Context;
 
 /// The signal that `pthread_cancel` sends.
 pub const SIGCANCEL: usize = 32;
@@ -27,7 +25,6 @@ static MASK: AtomicU8 = AtomicU8::new(0);
 /// Offset of the word with that bit, `cancelhandling`, from the thread pointer.
 static WORD_OFFSET: AtomicUsize = AtomicUsize::new(0);
 static TEST_CANCEL: AtomicUsize = AtomicUsize::new(0);
-static LIBC_HANDLER: AtomicUsize = AtomicUsize::new(0);
 /// Null, or the function given to [`select_calls_with`].
 static SELECTOR: AtomicUsize = AtomicUsize::new(0);
 
@@ -157,34 +154,10 @@ pub(super) fn is_syscall(pc: usize) -> bool {
     pc == syscall || pc == syscall + super::CALL.len()
 }
 
-/// Puts [`on_signal`] before libc's SIGCANCEL handler. Call it before each SIGCANCEL is sent: libc installs its handler
-/// in `pthread_cancel`, and threads that race to do so may install it more than once.
-pub fn wrap_handler() {
-    const MASK_BYTES: usize = 8;
-    let own = on_signal as *const () as usize;
-    // The kernel's `struct sigaction` begins with the handler.
-    let mut action = [0usize; 4];
-    // SAFETY: the kernel writes and then reads one action; the new handler has the signature of the old one.
-    unsafe {
-        syscall6(RT_SIGACTION, SIGCANCEL, 0, action.as_mut_ptr() as usize, MASK_BYTES, 0, 0);
-        if action[0] > SIG_IGN && action[0] != own {
-            LIBC_HANDLER.store(core::mem::replace(&mut action[0], own), Ordering::Release);
-            syscall6(RT_SIGACTION, SIGCANCEL, action.as_ptr() as usize, 0, MASK_BYTES, 0, 0);
-        }
-    }
-}
-
-/// The SIGCANCEL handler. libc's still runs, for threads with the asynchronous cancellation type.
-unsafe extern "C" fn on_signal(number: i32, info: *mut Info, context: *mut Context) {
+/// Makes a thread that `SIGCANCEL` has interrupted between the test and the `syscall` of [`call`] repeat the test.
+pub fn repeat_test(context: &mut Context) {
     let test = (&raw const relive_cancellable_test).addr();
-    // SAFETY: the kernel's context, and the handler that `wrap_handler` replaced.
-    unsafe {
-        if (test..=(&raw const relive_cancellable_syscall).addr()).contains(&(*context).pc()) {
-            (*context).set_pc(test);
-        }
-        let libc = core::mem::transmute::<usize, relive_sys::linux::syscall_dispatch::Handler>(
-            LIBC_HANDLER.load(Ordering::Acquire),
-        );
-        libc(number, info, context);
+    if (test..=(&raw const relive_cancellable_syscall).addr()).contains(&context.pc()) {
+        context.set_pc(test);
     }
 }

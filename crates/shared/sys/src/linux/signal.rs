@@ -397,6 +397,11 @@ impl Timer {
         (made == 0).then_some(Self(id))
     }
 
+    /// The timer that has sent the signal with this `info`.
+    pub fn of(info: &Info) -> Self {
+        Self(info.pid)
+    }
+
     /// Arms the timer to expire once.
     pub fn set(self, milliseconds: u32) {
         let span = [0i64, 0, 0, i64::from(milliseconds) * 1_000_000];

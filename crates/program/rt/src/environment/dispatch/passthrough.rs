@@ -5,6 +5,7 @@
 //! emulated get a made-up result.
 
 use super::program_pid;
+use crate::environment::code::cancel_signal;
 use crate::environment::memory::{self, heap};
 use crate::environment::output::prints;
 use crate::environment::process::{self, exec, single_replay};
@@ -14,7 +15,7 @@ use crate::scheduler::footprint;
 use crate::state::control::{self, Mode, has_environment};
 use crate::state::program_memory::Program;
 use crate::state::thread;
-use relive_patch::syscalls::cancellable::{self, SIGCANCEL};
+use relive_patch::syscalls::cancellable::SIGCANCEL;
 use relive_patch::syscalls::program_call;
 use relive_sys::linux::syscall::number::{
     DUP2, DUP3, EXECVE, EXECVEAT, GETPID, GETTID, MMAP, OPENAT, PRLIMIT64, TGKILL,
@@ -26,8 +27,8 @@ use relive_syscall_table::Resolved;
 /// # Safety
 /// The arguments must be valid for the system call.
 pub(crate) unsafe fn handle(number: usize, arguments: &[usize; 6]) -> isize {
-    if number == TGKILL && arguments[2] as u32 as usize == SIGCANCEL && cancellable::is_active() {
-        cancellable::wrap_handler();
+    if number == TGKILL && arguments[2] as u32 as usize == SIGCANCEL {
+        cancel_signal::wrap_handler();
     }
     // SAFETY: guaranteed by the caller.
     unsafe {
