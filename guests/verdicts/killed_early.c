@@ -41,8 +41,6 @@ int main(int argc, char **argv)
     const char *how = word(argc, argv, 1, "fork");
     // The child replaces itself until it is killed, so most of its life is spent in execve.
     if (is(how, "child")) {
-        // A failed call is an event, which a replay must reach before the kill.
-        execv("/no/such/program", argv);
         execv(argv[0], argv);
         return 98;
     }

@@ -16,6 +16,7 @@ use relive_sys::linux::syscall::number::RT_SIGACTION;
 use relive_sys::linux::syscall::{self, syscall6};
 use relive_sys::linux::syscall_dispatch::Handler;
 
+/// How long a request waits until its signal comes again. That repeats until the signal can act, so nothing is lost.
 const REPEAT_MS: u32 = 1;
 
 static LIBC_HANDLER: AtomicUsize = AtomicUsize::new(0);
