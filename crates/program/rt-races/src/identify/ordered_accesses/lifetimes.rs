@@ -123,7 +123,7 @@ mod tests {
                 Some(thread) => {
                     let access = Access { thread, instruction, range, atomic_rmw };
                     lifetimes.access(&access, |line| if line < 4 { u64::MAX } else { 0 }, &mut |which, _| {
-                        counted.push(which)
+                        counted.push(which);
                     });
                 }
                 None => lifetimes.end(&range),
