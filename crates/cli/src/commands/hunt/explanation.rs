@@ -82,10 +82,10 @@ fn name_other_traces(folder: &Path, runs: u64) {
     }
     message::say(line);
     if original.exists() {
-        message::say(
-            "the trace now has the simplified run, whose threads may have other roles than in the first lines above",
-        );
-        message::say(format_args!("to go to the [positions] of those: {}", command(&["replay", "--gdb"], &original)));
+        let debug = command(&["replay", "--gdb"], &original);
+        message::say(format_args!(
+            "the first lines show the run before it was simplified; for their [positions]: {debug}"
+        ));
     }
 }
 
