@@ -107,8 +107,11 @@ unsafe extern "C" fn step(call: *mut Running) -> usize {
             if is_in_order_trace {
                 imposed::wait_and_announce(call.frame.pc);
             }
+            call.own[EXCLUDES_LOADER] = usize::from(may_meet_loader(call));
+            if call.own[EXCLUDES_LOADER] != 0 {
+                BESIDE_CONSTRUCTORS.enter(call.frame.pc);
+            }
             section.enter(call.frame.pc);
-            call.own[EXCLUDES_LOADER] = usize::from(may_meet_loader(call) && section::enter_to_walk(call.frame.pc));
             if !call.subject.looks_up {
                 Action::LocksLoader.report();
             }
@@ -205,10 +208,10 @@ fn end(call: &Running) {
         if !call.subject.looks_up {
             Action::UnlocksLoader.report();
         }
+        call.subject.section.leave(call.frame.pc);
         if call.own[EXCLUDES_LOADER] != 0 {
             BESIDE_CONSTRUCTORS.leave(call.frame.pc);
         }
-        call.subject.section.leave(call.frame.pc);
     }
 }
 

@@ -6,6 +6,7 @@ use crate::real;
 use core::ffi::{CStr, c_void};
 use core::sync::atomic::{AtomicUsize, Ordering};
 use link_map::LinkMap;
+pub(crate) use link_map::is_list_consistent;
 use relive_sys::image::real_symbol::glibc_minor;
 
 /// A loaded program or library.

@@ -3,13 +3,14 @@
 //! A replay takes no lock here, because the order of the events excludes other threads.
 
 use crate::libc_state::ForkSafeLock;
-use core::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use crate::module;
+use core::sync::atomic::AtomicU32;
+use core::sync::atomic::Ordering::{AcqRel, Relaxed};
 use relive_order::Kind;
 use relive_rt::gate::{record, replay};
 use relive_rt::state::object_clock::{Internal, internal};
 use relive_rt::state::{control, thread};
 use relive_rt::{Mode, mode};
-use relive_sys::linux::constants::errno::EBUSY;
 
 #[derive(Debug)]
 struct RecursiveLock {
@@ -70,22 +71,25 @@ enum Exclusion {
 
 /// The calls that take the dynamic linker's lock in glibc too.
 pub(crate) static LOADER: Section = Section { exclusion: Exclusion::Loader, object: Internal::Loader };
-/// The calls that must not run while modules are mapped, but that glibc lets run beside their constructors. A constructor may
-/// wait for such a call in a thread that it has created.
+/// The calls that must not run while modules are mapped, but that glibc lets run beside their constructors. A constructor or
+/// destructor may wait for such a call in another thread.
 pub(crate) static BESIDE_CONSTRUCTORS: Section =
     Section { exclusion: Exclusion::BesideConstructors, object: Internal::Loader };
 
-/// Both of those take this lock, except in a thread that was created since its holder entered [`LOADER`]. Only that holder's
-/// constructors and their threads can have created it, so the modules are mapped by then.
+/// Both of those take this lock, except in a thread that runs beside its holder's constructors. A thread that was created since the
+/// holder entered [`LOADER`] always does: only those constructors can have created it, so the modules are mapped by then.
 static LOADING: RecursiveLock = RecursiveLock::new();
-/// The least index that such a thread can have. It changes under [`BESIDE`].
+/// The least index of such a thread. It changes under [`BESIDE`].
 static FIRST_OF_CONSTRUCTORS: AtomicU32 = AtomicU32::new(u32::MAX);
+/// How often it has changed.
+static CHANGES: AtomicU32 = AtomicU32::new(0);
 /// Each call of [`BESIDE_CONSTRUCTORS`] takes this lock, after [`LOADING`].
 static BESIDE: RecursiveLock = RecursiveLock::new();
 
 fn set_first_of_constructors(index: u32) {
     BESIDE.acquire();
     FIRST_OF_CONSTRUCTORS.store(index, Relaxed);
+    CHANGES.fetch_add(1, Relaxed);
     BESIDE.release_if_held();
 }
 
@@ -103,27 +107,28 @@ fn acquire_as_thread_of_constructor() -> bool {
     is_still_one
 }
 
-/// How long `dl_iterate_phdr` waits for a `dlopen` or `dlclose`. After that the call goes on unordered, because a constructor may
-/// be waiting for it. If the list of modules then changes during the call, a replay may diverge.
+/// How often an older thread looks whether the loader has got to the constructors or destructors, which may be waiting for it.
+/// The loader shows only that it is not mapping or unmapping, and that also holds for a moment before it begins.
 const LOADER_PATIENCE_MS: u32 = 200;
-/// That time has passed since the holder of [`LOADING`] entered [`LOADER`].
-static IS_SLOW: AtomicBool = AtomicBool::new(false);
 
-/// Enters [`BESIDE_CONSTRUCTORS`] for a call that reads the list of modules, unless the loader stays busy. Returns whether it has.
-pub(super) fn enter_to_walk(pc: usize) -> bool {
-    if mode() == Mode::Replay {
-        return replay::failure(Kind::LibcEnter).is_none().then(|| BESIDE_CONSTRUCTORS.enter(pc)).is_some();
-    }
-    if !acquire_as_thread_of_constructor() {
-        if !LOADING.acquire_within(Some(if IS_SLOW.load(Relaxed) { 0 } else { LOADER_PATIENCE_MS })) {
-            IS_SLOW.store(true, Relaxed);
-            record::failure(Kind::LibcEnter, EBUSY);
-            return false;
+fn acquire_beside_constructors() {
+    while !acquire_as_thread_of_constructor() {
+        let changes = CHANGES.load(Relaxed);
+        if LOADING.acquire_within(Some(LOADER_PATIENCE_MS)) {
+            return BESIDE.acquire();
         }
         BESIDE.acquire();
+        let is_same_call = CHANGES.load(Relaxed) == changes && FIRST_OF_CONSTRUCTORS.load(Relaxed) != u32::MAX;
+        if is_same_call && module::is_list_consistent() {
+            // A replay must have mapped the modules too.
+            thread::each(|thread| {
+                internal(Internal::Loader).clock.fetch_max(thread.clock(), AcqRel);
+                true
+            });
+            set_first_of_constructors(0);
+        }
+        BESIDE.release_if_held();
     }
-    record::shared(&internal(Internal::Loader).clock, Kind::LibcEnter);
-    true
 }
 
 impl Section {
@@ -143,15 +148,10 @@ impl Section {
             Exclusion::Loader => {
                 LOADING.acquire();
                 if LOADING.own_depth() == 1 {
-                    IS_SLOW.store(false, Relaxed);
                     set_first_of_constructors(control::control_block().next_thread.load(Relaxed));
                 }
             }
-            Exclusion::BesideConstructors if acquire_as_thread_of_constructor() => {}
-            Exclusion::BesideConstructors => {
-                LOADING.acquire();
-                BESIDE.acquire();
-            }
+            Exclusion::BesideConstructors => acquire_beside_constructors(),
         }
         record::shared(&internal(self.object).clock, Kind::LibcEnter);
     }

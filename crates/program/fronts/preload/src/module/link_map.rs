@@ -27,8 +27,16 @@ pub(super) struct LinkMap {
     previous: usize,
 }
 
-/// `struct r_debug`, whose second word points to the program's link map.
+/// `struct r_debug`, whose second word points to the program's link map, and whose fourth is `r_state`.
 static DEBUG: Real = Real::new(c"_r_debug", None);
+crate::real::in_time!(DEBUG);
+
+/// Whether the loader is neither adding nor removing modules.
+pub(crate) fn is_list_consistent() -> bool {
+    const RT_CONSISTENT: u32 = 0;
+    // SAFETY: the loader's `_r_debug` stays for the life of the process.
+    unsafe { (DEBUG.address() as *const usize).add(3).cast::<u32>().read_volatile() == RT_CONSISTENT }
+}
 
 unsafe extern "C" {
     safe fn getauxval(kind: usize) -> usize;
