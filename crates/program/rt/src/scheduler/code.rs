@@ -74,6 +74,12 @@ pub(super) fn is_in_libc_retry_loop(address: usize) -> bool {
     }
 }
 
+/// Whether the calling thread is next to the system call of a cancellation point at `address`. A recording must not switch there: a
+/// cancellation would act at once, even after the call, and a replay can repeat it only at the start of the function.
+pub(super) fn is_around_cancellable_call(address: usize) -> bool {
+    is_in_libc(address) && relive_patch::syscalls::cancellable::is_asynchronous()
+}
+
 /// Whether a thread that has left its start routine may hold its `exit_lock` at `address`, just after libc's
 /// compare-and-swap. A recording must not switch there: `pthread_kill` would contend for that lock, and its replay does not
 /// take it.

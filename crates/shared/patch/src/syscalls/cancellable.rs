@@ -91,11 +91,9 @@ pub(super) fn stub_found(code: &[u8], at: usize) {
     MASK.store(stub_mask(code, at).unwrap_or(0), Ordering::Relaxed);
 }
 
-/// Looks up what [`call`] needs from a glibc that has the stub. Call it at start-up, before sites are patched.
+/// Looks up what [`call`] needs from a glibc that has the stub, and what [`is_asynchronous`] needs from the others. Call it at
+/// start-up, before sites are patched.
 pub fn look_up() {
-    if glibc_minor() < STUB_SINCE {
-        return;
-    }
     // glibc describes the member for debuggers: size in bits, number of elements, offset.
     let descriptor = next_symbol(c"_thread_db_pthread_cancelhandling", None) as *const [u32; 3];
     // SAFETY: null or that constant of libc.
@@ -103,6 +101,16 @@ pub fn look_up() {
         WORD_OFFSET.store(offset as usize, Ordering::Relaxed);
         TEST_CANCEL.store(next_symbol(c"pthread_testcancel", None), Ordering::Relaxed);
     }
+}
+
+/// Whether a glibc without the stub would cancel the calling thread at any instruction, as it does around the system call of a
+/// cancellation point.
+pub fn is_asynchronous() -> bool {
+    const CANCELTYPE_BITMASK: u8 = 2;
+    let offset = WORD_OFFSET.load(Ordering::Relaxed);
+    // SAFETY: the word lies in the calling thread's `struct pthread`.
+    let flags = || unsafe { ((tls::thread_pointer() + offset) as *const u8).read_volatile() };
+    offset != 0 && !is_active() && flags() & CANCELTYPE_BITMASK != 0
 }
 
 /// Whether the stub was patched and [`call`] can replace it.

@@ -54,8 +54,11 @@ pub(in crate::scheduler) fn stop(thread: &Thread, context: &mut Context, cause: 
     } else if decision == Decision::Continue && cause == Cause::Due && marks::is_due() {
         decision = Decision::Offer;
     }
-    let must_go_on =
-        || code::is_in_libc_retry_loop(ip as usize) || thread.finished.get() && code::may_hold_exit_lock(ip as usize);
+    let must_go_on = || {
+        code::is_in_libc_retry_loop(ip as usize)
+            || code::is_around_cancellable_call(ip as usize)
+            || thread.finished.get() && code::may_hold_exit_lock(ip as usize)
+    };
     let is_unlocking = || !is_scripted && finishes_unlock(thread, context, is_point);
     if decision != Decision::Continue && (must_go_on() || is_unlocking()) {
         decision = state.follow(Planned { decision, steps: 1 });
