@@ -211,6 +211,7 @@ pub const GROUPS: &[Group] = &[
     group(Ordered, Thread, "installs a signal handler; the points at which it runs are recorded", &[
         "sigaction", "__sigaction", "signal", "bsd_signal", "ssignal", "sysv_signal", "__sysv_signal", "sigset",
     ]),
+    group(Seen, Thread, "decides whether a later `signal` restarts system calls", &["siginterrupt"]),
     group(Seen, Thread, "may jump out of intercepted calls, whose state the runtime then discards", &[
         "longjmp", "_longjmp", "siglongjmp", "__longjmp_chk",
     ]),
@@ -224,7 +225,7 @@ pub const GROUPS: &[Group] = &[
         "sigprocmask", "pthread_sigmask", "sigblock", "sigsetmask", "sighold", "sigrelse",
     ]),
     group(PassThrough, Thread, "reads the signal mask or changes signal settings, but installs no handler", &[
-        "siggetmask", "sigignore", "siginterrupt", "sigaltstack",
+        "siggetmask", "sigignore", "sigaltstack",
     ]),
     group(Unordered, Thread, "waits for a signal; which one arrives is stored only if inputs are recorded", &[
         "__sigtimedwait", "sigpause", "__sigpause", "__xpg_sigpause", "signalfd",

@@ -127,6 +127,12 @@ quirks! {
     unblocks_helper_threads before 21,
     /// `system` is no cancellation point, and concurrent calls each save and restore the signal actions.
     simplifies_system before 21,
+    /// The streams of `popen` are opened and closed without events. It ignores unknown letters, and `pclose` a failed flush.
+    simplifies_popen before 21,
+    /// `signal` restarts system calls even after `siginterrupt`.
+    ignores_siginterrupt before 21,
+    /// An asynchronous request may have any priority.
+    ignores_aio_priority before 21,
     /// A host lookup excludes the others also while it waits for a name server.
     holds_hosts_in_waits before 21,
     /// `perror` locks its stream before libc locks the list of streams.

@@ -97,7 +97,24 @@ fn the_list_of_modules_is_read_in_order() {
 fn a_thread_is_cancelled_at_any_moment_of_its_system_calls() {
     let site = Site::new();
     site.run("cc -g -O1 -pthread -o busy $GUESTS/parallel/cancelled_busy.c").expect_code(0);
-    let recorded = site.run("relive record -q --parallel -o t ./busy").expect_code(0);
-    assert_eq!(recorded.text().lines().count(), 200);
-    assert_eq!(site.run("relive replay t").expect_code(0).text(), recorded.text());
+    for options in ["--parallel", "--level preloaded"] {
+        let recorded = site.run(&format!("rm -rf t; relive record -q {options} -o t ./busy")).expect_code(0);
+        assert_eq!(recorded.text().lines().count(), 200);
+        assert_eq!(site.run("relive replay t").expect_code(0).text(), recorded.text(), "{options}");
+    }
+}
+
+#[test(full)]
+fn the_functions_of_the_runtime_do_what_those_of_glibc_do() {
+    let site = Site::new();
+    site.run("cc -g -O1 -pthread -rdynamic $GUESTS/parallel/as_glibc.c").expect_code(0);
+    site.run("cc -g -O1 -shared -fPIC -o plugin.so $GUESTS/parallel/waiting_plugin.c").expect_code(0);
+    let native = site.run("./a.out ./plugin.so").expect_code(0).text();
+    assert!(native.contains("inherited pipes: 0\n") && native.contains("after both calls: 1\n"), "{native}");
+    for options in ["--parallel", "--level preloaded"] {
+        let recorded = site.run(&format!("rm -rf t; relive record -q {options} -o t ./a.out ./plugin.so"));
+        assert_eq!(recorded.expect_code(0).text(), native, "{options}");
+        let replayed = site.run("relive replay --verbose t").expect_code(0);
+        assert!(replayed.text() == native && !replayed.stderr.contains("diverged"), "{options}: {}", replayed.stderr);
+    }
 }

@@ -54,6 +54,8 @@ const NOTHING: c_int = 2;
 const SYNCS: c_int = 3;
 const SYNCS_DATA: c_int = 4;
 const EINPROGRESS: c_int = 115;
+/// `AIO_PRIO_DELTA_MAX`
+const PRIORITY_MAX: c_int = 20;
 
 unsafe fn perform(block: usize, how: c_int) -> isize {
     const ESPIPE: isize = -29;
@@ -94,6 +96,11 @@ unsafe fn request(locked: &mut Locked, block: *mut Aiocb, how: c_int, list: Opti
     // SAFETY: the pointer is a live block that the program passed.
     unsafe {
         let (fd, event) = ((*block).fd, Some((*block).event));
+        let is_invalid = matches!(how, READS | WRITES) && !(0..=PRIORITY_MAX).contains(&(*block).priority);
+        if is_invalid && !control::quirks().ignores_aio_priority {
+            ((*block).error, (*block).result) = (EINVAL, -1);
+            return EINVAL;
+        }
         ((*block).error, (*block).result) = (EINPROGRESS, 0);
         let job = Job { block: block.addr(), perform, how, publish, queue: Some(fd), list, event };
         if locked.begin(job) {

@@ -8,7 +8,7 @@
 
 use crate::callbacks::SigEvent;
 use crate::notify::{attributes, block_signals, create, destroy};
-use crate::real::real as declare;
+use crate::real::without_cancellation;
 use crate::{condition, mutex};
 use core::cell::UnsafeCell;
 use core::ffi::{c_int, c_void};
@@ -19,10 +19,6 @@ use relive_rt::state::control;
 use relive_sys::linux::constants::SIGEV_THREAD;
 use relive_sys::linux::syscall;
 use relive_sys::linux::syscall::number::{CLOCK_GETTIME, GETPID, RT_SIGQUEUEINFO};
-
-declare! {
-    set_cancellation = c"pthread_setcancelstate", fn(state: c_int, old: *mut c_int) -> c_int;
-}
 
 const CLOCK_MONOTONIC: usize = 1;
 const JOBS: usize = 1024;
@@ -165,12 +161,9 @@ impl Locked {
 
     /// Waits until a job completes. Returns `false` if the deadline has passed.
     pub(crate) fn wait(&mut self, until: Deadline) -> bool {
-        const DISABLED: c_int = 1;
-        let mut before = 0;
         // SAFETY: the interceptors have these signatures. Cancellation is disabled, because nothing may unwind through
         // this frame.
-        unsafe {
-            set_cancellation(DISABLED, &raw mut before);
+        without_cancellation(|| unsafe {
             let error = match until {
                 None => {
                     let wait: WaitForever = core::mem::transmute(condition::pthread_cond_wait as *const ());
@@ -181,9 +174,8 @@ impl Locked {
                     wait(self.0.condition.get(), self.0.mutex.get(), CLOCK_MONOTONIC as c_int, &raw const time)
                 }
             };
-            set_cancellation(before, core::ptr::null_mut());
             error == 0
-        }
+        })
     }
 
     /// Wakes all waiters.

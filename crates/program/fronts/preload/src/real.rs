@@ -270,6 +270,7 @@ real! {
     attributes_mask = c"pthread_attr_getsigmask_np", fn(attributes: Object, mask: Object) -> c_int;
     cancel = c"pthread_cancel", fn(handle: usize) -> c_int;
     testcancel = c"pthread_testcancel", fn();
+    set_cancel_state = c"pthread_setcancelstate", fn(state: c_int, old: *mut c_int) -> c_int;
     set_cancel_type = c"pthread_setcanceltype", fn(kind: c_int, old: *mut c_int) -> c_int;
     c11_create = c"thrd_create", fn(handle: *mut usize, start: usize, argument: usize) -> c_int;
     c11_join = c"thrd_join", fn(handle: usize, result: *mut c_int) -> c_int;
@@ -311,4 +312,20 @@ pub(crate) fn errno_result(error: c_int) -> c_int {
 pub(crate) fn set_errno(value: c_int) {
     // SAFETY: the location is valid for the calling thread.
     unsafe { *errno_location() = value };
+}
+
+/// Enables or disables the calling thread's cancellation. Returns whether it was enabled.
+pub(crate) fn allow_cancellation(is_allowed: bool) -> bool {
+    let mut was_disabled = 0;
+    // SAFETY: 0 and 1 are `PTHREAD_CANCEL_ENABLE` and `PTHREAD_CANCEL_DISABLE`, and the pointer is valid.
+    unsafe { set_cancel_state(c_int::from(!is_allowed), &raw mut was_disabled) };
+    was_disabled == 0
+}
+
+/// Runs `work` where no cancellation can act.
+pub(crate) fn without_cancellation<R>(work: impl FnOnce() -> R) -> R {
+    let was_allowed = allow_cancellation(false);
+    let result = work();
+    allow_cancellation(was_allowed);
+    result
 }

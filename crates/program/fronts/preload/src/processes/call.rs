@@ -31,7 +31,6 @@ real! {
     quick_exit = c"quick_exit", fn(code: c_int);
     waitpid = c"waitpid", fn(pid: c_int, status: *mut c_int, options: c_int) -> c_int;
     kill = c"kill", fn(pid: c_int, signal: c_int) -> c_int;
-    set_cancellation = c"pthread_setcancelstate", fn(state: c_int, old: *mut c_int) -> c_int;
     sigaction = c"sigaction", fn(signal: c_int, new: Object, old: Object) -> c_int;
     sigprocmask = c"pthread_sigmask", fn(how: c_int, new: Object, old: Object) -> c_int;
     attributes_init = c"posix_spawnattr_init", fn(attributes: Object) -> c_int;

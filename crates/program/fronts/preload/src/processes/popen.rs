@@ -4,20 +4,25 @@
 //! A list of the open streams is kept, since POSIX requires a new child to close the streams of earlier `popen` calls.
 
 use super::call;
-use crate::real::{Object, errno, set_errno};
+use crate::libc_state::State;
+use crate::real::{Object, errno, set_errno, without_cancellation};
+use crate::stdio;
 use core::ffi::{CStr, c_char, c_int};
 use core::ptr::null_mut;
 use core::sync::atomic::{AtomicUsize, Ordering};
 use relive_rt::environment::dispatch::passthrough;
 use relive_rt::gate::kernel_clock;
+use relive_rt::state::control;
+use relive_rt::state::object_clock::Internal;
+use relive_rt::{Mode, mode};
 use relive_sys::front;
 use relive_sys::linux::constants;
 use relive_sys::linux::constants::errno::{EINTR, EINVAL, EMFILE};
 use relive_sys::sync::lock::Lock;
 
 const O_CLOEXEC: c_int = constants::O_CLOEXEC as c_int;
-const CANCEL_DISABLE: c_int = 1;
 const F_SETFD: c_int = 2;
+const FD_CLOEXEC: c_int = 1;
 const OPEN_MAX: usize = 1024;
 
 /// An open stream and the process at its other end. `stream` is 0 in a free slot.
@@ -31,6 +36,14 @@ static STREAMS: Lock<[Open; OPEN_MAX]> = Lock::new([Open { stream: 0, pid: 0 }; 
 
 /// The number of slots in use.
 static COUNT: AtomicUsize = AtomicUsize::new(0);
+
+/// Held from the time that a call reads [`STREAMS`] until it has added its own. Otherwise a shell could inherit the pipe of a concurrent
+/// call, whose reader would then see no end of file.
+static STARTING: State = State::new(Internal::Processes);
+
+fn is_as_before_format_21() -> bool {
+    mode() == Mode::Replay && control::quirks().simplifies_popen
+}
 
 /// If `popen` opened this stream, returns the address of `pclose`, to be called instead of `fclose`. glibc's `fclose`
 /// also waits for the process in that case. Returns 0 for other streams.
@@ -63,9 +76,13 @@ fn fail(error: c_int) -> Object {
 
 unsafe extern "C" fn popen_front(command: *const c_char, how: *const c_char, pc: usize) -> Object {
     // SAFETY: the program passed two strings.
-    let how_bytes = unsafe { CStr::from_ptr(how) }.to_bytes();
-    let (reads, close_on_exec) = (how_bytes.contains(&b'r'), how_bytes.contains(&b'e'));
-    if reads == how_bytes.contains(&b'w') {
+    without_cancellation(|| unsafe { open(command, CStr::from_ptr(how).to_bytes(), pc) })
+}
+
+unsafe fn open(command: *const c_char, how: &[u8], pc: usize) -> Object {
+    let (reads, close_on_exec) = (how.contains(&b'r'), how.contains(&b'e'));
+    let is_old = is_as_before_format_21();
+    if reads == how.contains(&b'w') || !is_old && !how.iter().all(|letter| b"rwe".contains(letter)) {
         return fail(EINVAL);
     }
     let mut ends = [0; 2];
@@ -86,14 +103,21 @@ unsafe extern "C" fn popen_front(command: *const c_char, how: *const c_char, pc:
         }
         // POSIX requires the stream to be byte-oriented.
         call::fwide(stream, -1);
-        let started = start(command, theirs, c_int::from(reads), pc);
-        call::close(theirs);
-        if let Err(error) = started.and_then(|pid| keep(stream, pid)) {
+        let start_and_keep = || {
+            let started = start(command, theirs, c_int::from(reads), pc);
+            call::close(theirs);
+            keep(stream, started?)?;
+            if !close_on_exec {
+                call::fcntl(ours, F_SETFD, 0);
+            }
+            Ok(())
+        };
+        if let Err(error) = if is_old { start_and_keep() } else { STARTING.call(pc, start_and_keep) } {
             call::fclose(stream);
             return fail(error);
         }
-        if !close_on_exec {
-            call::fcntl(ours, F_SETFD, 0);
+        if !is_old {
+            stdio::list::join(stream.cast(), pc);
         }
         stream
     }
@@ -146,33 +170,35 @@ front!(
     pclose_front
 );
 
+unsafe extern "C" {
+    /// The interceptor.
+    fn fclose(stream: Object) -> c_int;
+}
+
 unsafe extern "C" fn pclose_front(stream: Object, _pc: usize) -> c_int {
-    let mut streams = STREAMS.lock();
-    let Some(open) = streams.iter_mut().find(|open| open.stream == stream as usize) else {
-        drop(streams);
+    let Some(slot) = STREAMS.lock().iter().position(|open| open.stream == stream as usize) else {
         // SAFETY: the program passed the stream. `popen` did not open it, so libc reports the error.
         return unsafe { call::pclose(stream) };
     };
-    let pid = open.pid;
-    *open = Open { stream: 0, pid: 0 };
+    let is_old = is_as_before_format_21();
+    if !is_old {
+        // SAFETY: the stream is still open. The flush may block, and no shell must inherit the pipe meanwhile.
+        unsafe { call::fcntl(call::fileno(stream), F_SETFD, FD_CLOEXEC) };
+    }
+    let pid = core::mem::replace(&mut STREAMS.lock()[slot], Open { stream: 0, pid: 0 }).pid;
     COUNT.fetch_sub(1, Ordering::Relaxed);
-    drop(streams);
-    let mut status = 0;
     kernel_clock::may_wake();
     // SAFETY: the program's stream is closed exactly once, and `status` is a valid output pointer.
-    unsafe {
-        // As in glibc, no cancellation leaves the child behind.
-        let mut cancellation = 0;
-        call::set_cancellation(CANCEL_DISABLE, &raw mut cancellation);
-        call::fclose(stream);
+    let status = without_cancellation(|| unsafe {
+        let closed = if is_old { call::fclose(stream) } else { fclose(stream) };
+        let mut status = 0;
         while call::waitpid(pid, &raw mut status, 0) < 0 {
             if errno() != EINTR {
-                status = -1;
-                break;
+                return -1;
             }
         }
-        call::set_cancellation(cancellation, null_mut());
-    }
+        if status == 0 && !is_old { closed } else { status }
+    });
     kernel_clock::may_have_reaped();
     status
 }

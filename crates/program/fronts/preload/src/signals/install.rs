@@ -4,18 +4,18 @@
 //! the older functions are reimplemented here on top of `sigaction`.
 
 use super::{DISPOSITIONS, HAS_HANDLERS, SA_NODEFER, SA_RESETHAND, SIGNALS, on_signal};
-use crate::real::{self, set_errno};
+use crate::real::{self, Real, in_time, set_errno};
 use core::ffi::c_int;
-use core::sync::atomic::Ordering;
+use core::sync::atomic::{AtomicU64, Ordering};
 use relive_rt::environment::process::vfork;
 use relive_rt::environment::signals::fatal;
 use relive_rt::gate::steering::steering;
 use relive_rt::gate::{operation, replay};
 use relive_rt::state::{control, opaque};
 use relive_rt::{Mode, mode};
-use relive_sys::front;
 use relive_sys::linux::constants::errno::EINVAL;
 use relive_sys::linux::constants::{self, SIG_DFL, SIG_IGN};
+use relive_sys::{detour, front};
 
 /// glibc's `struct sigaction`.
 #[derive(Clone, Copy, Debug)]
@@ -149,12 +149,43 @@ fn refuse_invalid(number: c_int, handler: usize) -> bool {
     invalid
 }
 
+/// The signals for which `siginterrupt` has turned the restart of system calls off. libc's own set is private.
+static INTERRUPTING: AtomicU64 = AtomicU64::new(0);
+static SIGINTERRUPT: Real = Real::new(c"siginterrupt", None);
+in_time!(SIGINTERRUPT);
+
+detour!(
+    /// `siginterrupt`
+    siginterrupt,
+    note_interrupt
+);
+
+unsafe extern "C" fn note_interrupt(
+    number: usize,
+    interrupts: usize,
+    _: usize,
+    _: usize,
+    _: usize,
+    _pc: usize,
+) -> usize {
+    let is_ignored = mode() == Mode::Replay && control::quirks().ignores_siginterrupt;
+    if !is_ignored && let Some(bit) = 1u64.checked_shl((number as u32).wrapping_sub(1)) {
+        if interrupts as c_int == 0 {
+            INTERRUPTING.fetch_and(!bit, Ordering::Relaxed);
+        } else {
+            INTERRUPTING.fetch_or(bit, Ordering::Relaxed);
+        }
+    }
+    SIGINTERRUPT.address()
+}
+
 unsafe extern "C" fn signal_front(number: c_int, handler: usize, _pc: usize) -> usize {
     if refuse_invalid(number, handler) {
         return SIG_ERR;
     }
-    let mut action = Action::new(handler, SA_RESTART);
-    action.mask[0] = 1 << (number - 1);
+    let bit = 1 << (number - 1);
+    let mut action = Action::new(handler, if INTERRUPTING.load(Ordering::Relaxed) & bit == 0 { SA_RESTART } else { 0 });
+    action.mask[0] = bit;
     // SAFETY: the program passed a handler.
     unsafe { simple(number, &action) }
 }

@@ -4,13 +4,17 @@
 //! the intercepted `exit` is called here instead.
 
 use super::{FLUSHED, LIST, Operating, RUNNING, START, Which, begin, end, list, on, real, stderr, stream_of};
+use crate::real::allow_cancellation;
 use core::ffi::{CStr, c_char, c_int, c_uint};
+use relive_rt::{Mode, mode};
 use relive_sys::linux::syscall;
 
 /// Slots of [`crate::variadic::Call::own`].
 const STATUS: usize = 1;
 const BUFFER: usize = 2;
 const LENGTH: usize = 3;
+/// A bit above the `int` in [`STATUS`]: `error` has disabled cancellation, as glibc's does.
+const DISABLED: usize = 1 << 32;
 
 pub(super) fn explains(call: &mut Operating) -> usize {
     if call.state == START {
@@ -48,7 +52,9 @@ pub(super) fn dies(call: &mut Operating) -> usize {
 pub(super) fn reports(call: &mut Operating) -> usize {
     match call.state {
         START => {
-            call.own[STATUS] = call.frame.args[0];
+            // A replay cancels only where its recording did.
+            let has_disabled = mode() != Mode::Replay && allow_cancellation(false);
+            call.own[STATUS] = call.frame.args[0] as u32 as usize | (usize::from(has_disabled) * DISABLED);
             call.state = if is_usual() && compose(call) {
                 COMPOSED
             } else {
@@ -84,8 +90,14 @@ pub(super) fn reports(call: &mut Operating) -> usize {
         _ => {
             end(call);
             free(call);
-            call.frame.args[0] = call.own[STATUS];
-            if call.frame.args[0] as u32 == 0 { 0 } else { crate::exit_handlers::exit as *const () as usize }
+            call.frame.args[0] = call.own[STATUS] & !DISABLED;
+            if call.frame.args[0] != 0 {
+                return crate::exit_handlers::exit as *const () as usize;
+            }
+            if call.own[STATUS] & DISABLED != 0 {
+                allow_cancellation(true);
+            }
+            0
         }
     }
 }
