@@ -202,7 +202,7 @@ impl Detector {
         on_pass: &mut dyn FnMut(Pass),
     ) -> Result<(RaceAnalysis, bool), ReplayError> {
         let folder = Scratch::new().map_err(ReplayError::Races)?;
-        let (first, detected) = self.detection_pass(&folder, on_pass)?;
+        let (first, detected) = self.detection_pass(&folder, plain, on_pass)?;
         let DetectionResult { mut lines, mut missed, unseen, sharers, has_gaps, unflushed, seen, .. } = detected;
         if extras.ordering_first || matches!(plain, PlainReplay::Diverges { .. }) {
             lines.add_process_shared(seen.conflicts());
@@ -379,6 +379,9 @@ pub(crate) struct WatchedLines {
     /// In such a pass, an instruction whose source is unusable is taken to order.
     #[serde(default)]
     unsourced_orders: bool,
+    /// The detection pass may speculate although the recording orders accesses.
+    #[serde(skip)]
+    speculates: bool,
     /// The lines that have raced in an earlier detection pass over a serial trace. A repetition checks no others.
     #[serde(skip)]
     suspects: Vec<u64>,

@@ -151,6 +151,9 @@ pub mod word {
     /// The process image whose index is the second word has a writable shared mapping of the file that the third identifies.
     pub const SHARES: u64 = 27;
 
+    /// The detection pass over a recording of the atomics level may speculate, as it does at the other levels.
+    pub const SPECULATE: u64 = 28;
+
     /// Why the synchronisation of a process at the syscall level is unknown.
     pub mod unseen {
         /// It is linked statically, and its symbols do not show libc.

@@ -9,14 +9,18 @@
 
 use super::Detector;
 use super::library_internal::loads_openmp_late;
+use super::ordering::PlainReplay;
 use super::scratch::{Scratch, take_result_files};
 use super::{Pass, WatchedLines, reached_end};
+use relive_order::kind::Family;
 use relive_race_reports::raw::RawUnobserved;
 use relive_session::replay::{Ending, ReplayError, Replayed};
 use relive_trace::control::flag;
 use relive_trace::manifest::Level;
 use relive_trace::races::word::{self, not_translated};
 use relive_trace::races::{FOUND, UNOBSERVED_FUNCTIONS, WATCH};
+use relive_trace::record::Record;
+use relive_trace::stream::ThreadStream;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::{fs, io};
@@ -47,12 +51,16 @@ impl Detector {
     pub(super) fn detection_pass(
         &mut self,
         folder: &Scratch,
+        plain: &PlainReplay,
         on_pass: &mut dyn FnMut(Pass),
     ) -> Result<(Replayed, DetectionResult), ReplayError> {
         let level = self.replayer.recording().manifest.level;
         let may_follow = self.is_for_races() && level != Level::Atomics;
-        let mut known =
-            WatchedLines { follows_atomics: may_follow && level == Level::Serial, ..WatchedLines::default() };
+        let mut known = WatchedLines {
+            follows_atomics: may_follow && level == Level::Serial,
+            speculates: matches!(plain, PlainReplay::AsRecorded) && self.is_for_races() && self.has_few_atomic_events(),
+            ..WatchedLines::default()
+        };
         let (replayed, detected) = self.detect_until_decided(folder, &known, on_pass)?;
         let DetectionResult { lines, .. } = &detected;
         let races = |(line, bytes): &(u64, u64)| lines.racing.get(line).is_some_and(|racing| racing & bytes != 0);
@@ -63,7 +71,7 @@ impl Detector {
         if !would_help || !reached_end(&replayed.ending) {
             return Ok((replayed, detected));
         }
-        known.follows_atomics = may_follow;
+        (known.follows_atomics, known.speculates) = (may_follow, false);
         known.variables.clone_from(&lines.variables);
         known.suspects.clone_from(&lines.suspects);
         known.waited.clone_from(&lines.waited);
@@ -76,6 +84,18 @@ impl Detector {
         detected_again.lines.variables.extend(&detected.lines.variables);
         detected_again.lines.waited.extend(&detected.lines.waited);
         Ok((again, detected_again))
+    }
+
+    /// Each hand-over through an atomic variable may spoil a speculation, which costs up to two more passes.
+    fn has_few_atomic_events(&self) -> bool {
+        const EVENTS_PER_ATOMIC_MIN: u64 = 100;
+        let recording = self.replayer.recording();
+        let streams = (0..recording.thread_count()).filter_map(|index| recording.thread(index));
+        let atomic = streams.flat_map(ThreadStream::entries).map(|entry| match entry.record {
+            Record::Tally { family: Family::Atomic, count } => u64::from(count),
+            _ => 0,
+        });
+        atomic.sum::<u64>() <= recording.events() / EVENTS_PER_ATOMIC_MIN
     }
 
     /// Repeats the detection pass with less speculation until no line is undecided.

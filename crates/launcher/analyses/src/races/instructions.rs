@@ -1,6 +1,7 @@
 //! The variant of the race analysis that a search uses. It needs the instructions, but no verdict on them.
 
 use super::Detector;
+use super::ordering::PlainReplay;
 use super::scratch::Scratch;
 use relive_processes::restrictions;
 use relive_race_reports::raw::RawReport;
@@ -16,7 +17,7 @@ pub fn racing_instructions(mut replayer: Replayer) -> Result<Option<RawReport>, 
     replayer.instrument_mut().serves_search = true;
     let folder = Scratch::new().map_err(ReplayError::Races)?;
     let mut detector = Detector::new(replayer);
-    let (mut last, detected) = detector.detection_pass(&folder, &mut |_| {})?;
+    let (mut last, detected) = detector.detection_pass(&folder, &PlainReplay::Unknown, &mut |_| {})?;
     let mut lines = detected.lines;
     // Most of what threads have read last does not race.
     lines.last_reads.clear();

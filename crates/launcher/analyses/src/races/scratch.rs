@@ -82,12 +82,13 @@ impl Scratch {
         let misused = lines.misused.iter().map(|&(line, bytes)| [word::MISUSED, line, bytes]);
         let relaxed = lines.relaxed.iter().map(|&instruction| [word::RELAXED, instruction, 0]);
         let follows = lines.follows_atomics.then_some([word::FOLLOW_ATOMICS, lines.unsourced_orders.into(), 0]);
+        let speculates = lines.speculates.then_some([word::SPECULATE, 0, 0]);
         let of_chunks = lines.of_chunks.iter().map(|(&line, &bytes)| [word::CHUNKS_CONFLICT, line, bytes]);
         let suspects = lines.suspects.iter().map(|&line| [word::SUSPECT, line, 0]);
         let periods = lines.periods.iter().map(|&[line, when]| [word::PERIODS, line, when]);
         let bytes =
             racing.chain(suspects).chain(periods).chain(of_chunks).chain(variables).chain(waited).chain(misused);
-        let words = bytes.chain(meant).chain(relaxed).chain(counted).chain(follows).flatten();
+        let words = bytes.chain(meant).chain(relaxed).chain(counted).chain(follows).chain(speculates).flatten();
         let bytes: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
         fs::write(self.0.join(WATCH), bytes)
     }

@@ -43,19 +43,22 @@ struct ThreadSlot(BiasedLock<ThreadReads>);
 impl StickyState {
     /// Creates the state for `threads` threads.
     ///
-    /// Sticky reads are disabled if the recording orders memory accesses, because a stuck replay is then searched for
-    /// the threads' last reads, which must all be in the logs. They are also disabled for OpenMP, where the
+    /// If the recording orders memory accesses, sticky reads need the launcher's word that it replays. A stuck replay is
+    /// searched for the threads' last reads, which must all be in the logs. They are also disabled for OpenMP, where the
     /// consecutive segments of a thread may be concurrent. A pass that follows atomics has none either: a sticky read
     /// would hide a load, and most hand-overs would misspeculate.
     pub(super) fn new(pass: Pass, threads: u32, openmp: bool) -> Self {
-        let without = openmp || crate::atomics::get().is_some() || control::has_flag(flag::ATOMICS | flag::EACH_READ);
-        let enabled = pass == Pass::Detect && !without && control::control_block().stuck_thread == 0;
+        let without = openmp || crate::atomics::get().is_some() || control::has_flag(flag::EACH_READ);
+        let enabled = pass == Pass::Detect
+            && !without
+            && control::control_block().stuck_thread == 0
+            && (!control::has_flag(flag::ATOMICS) || !listed(word::SPECULATE).is_empty());
         let one = |_| ThreadSlot(BiasedLock::new(nothing_read()));
         let threads = if enabled { threads } else { 0 };
         Self {
             threads: (0..threads).map(one).collect(),
             enabled,
-            misspeculated: if enabled { misspeculated_lines() } else { Vec::new() },
+            misspeculated: if enabled { listed(word::MISSPECULATED) } else { Vec::new() },
         }
     }
 
@@ -91,14 +94,14 @@ fn dead_frame_lines() -> Range<u64> {
     end.saturating_sub(LINES)..end
 }
 
-/// Reads the lines that the launcher lists as misspeculated.
-fn misspeculated_lines() -> Vec<u64> {
+/// Reads the lines that the launcher lists in records of this `kind`.
+fn listed(kind: u64) -> Vec<u64> {
     let input = read_input(WATCH);
     let mut lines: Vec<u64> = input
         .as_chunks::<{ word::COUNT }>()
         .0
         .iter()
-        .filter(|record| record[0] == word::MISSPECULATED)
+        .filter(|record| record[0] == kind)
         .map(|record| record[1])
         .collect();
     lines.sort_unstable();
