@@ -320,6 +320,19 @@ pub fn futex_wake(word: &AtomicU32, count: u32) {
     unsafe { syscall3(number::FUTEX, word.as_ptr() as usize, futex::WAKE, count as usize) };
 }
 
+/// Like [`futex_wait`] without a time limit, for a word that no other process uses. The kernel need not look up its page.
+pub fn futex_wait_private(word: &AtomicU32, expected: u32) {
+    let operation = futex::WAIT | futex::PRIVATE_FLAG;
+    // SAFETY: the word outlives the call.
+    unsafe { syscall6(number::FUTEX, word.as_ptr() as usize, operation, expected as usize, 0, 0, 0) };
+}
+
+/// Wakes one thread that sleeps in [`futex_wait_private`].
+pub fn futex_wake_private(word: &AtomicU32) {
+    // SAFETY: the kernel only uses the address as a key.
+    unsafe { syscall3(number::FUTEX, word.as_ptr() as usize, futex::WAKE | futex::PRIVATE_FLAG, 1) };
+}
+
 const MEMBARRIER_GLOBAL_EXPEDITED: usize = 2;
 const MEMBARRIER_REGISTER_GLOBAL_EXPEDITED: usize = 4;
 

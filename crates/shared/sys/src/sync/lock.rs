@@ -5,7 +5,7 @@ mod biased;
 
 pub use biased::{BiasedLock, Guard as BiasedGuard};
 
-use crate::sync::primitive::{AtomicU32, Ordering, futex_wait, futex_wake};
+use crate::sync::primitive::{AtomicU32, Ordering, futex_wait_private, futex_wake_private};
 use core::cell::UnsafeCell;
 use core::marker::PhantomData;
 
@@ -13,7 +13,7 @@ const FREE: u32 = 0;
 const HELD: u32 = 1;
 const CONTENDED: u32 = 2;
 
-/// A mutex that does not depend on libc and can be reset after `fork`.
+/// A mutex for the threads of one process. It does not depend on libc, and can be reset after `fork`.
 #[derive(Debug)]
 #[repr(C)]
 pub struct Lock<T> {
@@ -59,7 +59,7 @@ impl<T> Lock<T> {
     #[cold]
     pub fn lock_without_spinning(&self) -> Guard<'_, T> {
         while self.state.swap(CONTENDED, Ordering::Acquire) != FREE {
-            futex_wait(&self.state, CONTENDED, None);
+            futex_wait_private(&self.state, CONTENDED);
         }
         Guard { lock: self, value: PhantomData }
     }
@@ -99,7 +99,7 @@ impl<T> Lock<T> {
     /// Only the holder may call this, or another thread if the holder has died.
     pub unsafe fn unlock(&self) {
         if self.state.swap(FREE, Ordering::Release) == CONTENDED {
-            futex_wake(&self.state, 1);
+            futex_wake_private(&self.state);
         }
     }
 

@@ -6,7 +6,7 @@
 
 #[cfg(not(loom))]
 mod real {
-    pub use crate::linux::syscall::{futex_wait, futex_wake};
+    pub use crate::linux::syscall::{futex_wait, futex_wait_private, futex_wake, futex_wake_private};
     pub use core::cell::UnsafeCell;
     pub use core::hint::spin_loop;
     pub use core::sync::atomic::{AtomicU32, AtomicU64, Ordering, compiler_fence, fence};
@@ -52,6 +52,16 @@ mod model {
             drop(QUEUE.1.wait(held).unwrap());
         }
         0
+    }
+
+    /// The model has one process.
+    pub fn futex_wait_private(word: &AtomicU32, expected: u32) {
+        futex_wait(word, expected, None);
+    }
+
+    /// See [`futex_wait_private`].
+    pub fn futex_wake_private(word: &AtomicU32) {
+        futex_wake(word, 1);
     }
 
     /// All words share one queue. That causes spurious wake-ups, which a futex allows too.
