@@ -12,6 +12,7 @@ mod failures;
 mod hunting;
 mod hybrid;
 mod launching;
+mod outputs;
 mod replays;
 mod single_rank;
 mod surroundings;

@@ -30,7 +30,7 @@ pub(super) struct Registered {
     function: usize,
     kind: Callback,
     is_large: bool,
-    /// Open MPI's Fortran binding registered it, so it gets Fortran handles.
+    /// A Fortran binding registered it, so it gets Fortran handles, and every argument by reference.
     is_fortran: bool,
 }
 
@@ -97,6 +97,58 @@ struct Pointee {
 }
 
 const POINTEES_MAX: usize = 4;
+/// As [`Pointee::at`]: the memory is at the first argument, and has a word for each argument to point to. An argument that is not 0
+/// stays as it is.
+const EACH_ARGUMENT: usize = usize::MAX;
+const WORD_BYTES: usize = size_of::<usize>();
+
+/// The arguments of an attribute's callback in Fortran. There are more of them than [`POINTEES_MAX`], so they are gathered.
+struct References {
+    /// The size of each, or 0 for one that points to the program's memory. Those of four bytes are at the start of their words.
+    sizes: &'static [usize],
+    words: [usize; 7],
+}
+
+impl References {
+    unsafe fn of(library: &Library, registered: &Registered, given: &Arguments) -> Option<Self> {
+        // MPICH passes the program's own variable as the state.
+        let is_mpich = library.abi.handle_bytes == size_of::<i32>();
+        let sizes: &[usize] = match (registered.is_fortran, registered.kind, is_mpich) {
+            (true, Callback::CopyAttribute, true) => &[4, 4, 0, 8, 8, 4, 4],
+            (true, Callback::CopyAttribute, false) => &[4, 4, 8, 8, 8, 4, 4],
+            (true, Callback::DeleteAttribute, true) => &[4, 4, 8, 0, 4],
+            (true, Callback::DeleteAttribute, false) => &[4, 4, 8, 8, 4],
+            _ => return None,
+        };
+        let mut words = [0; 7];
+        for ((word, &address), &bytes) in words.iter_mut().zip(given).zip(sizes) {
+            // SAFETY: the library's variable. In the functions of MPI-1 a value has only four bytes, but lies among others.
+            unsafe { core::ptr::copy_nonoverlapping(address as *const u8, (&raw mut *word).cast(), bytes) };
+        }
+        Some(Self { sizes, words })
+    }
+
+    fn invocation(&self, given: &Arguments) -> Invocation {
+        let mut invocation = Invocation::default();
+        invocation.arguments[0] = self.words.as_ptr().expose_provenance();
+        if let Some(at) = self.sizes.iter().position(|&bytes| bytes == 0) {
+            invocation.arguments[at] = given[at];
+        }
+        invocation.pointees[0] = Pointee { at: EACH_ARGUMENT, offset: 0, bytes: self.sizes.len() * WORD_BYTES };
+        invocation
+    }
+
+    /// Gives the library the outputs in `copy`. The value comes first, so that its surplus bytes cannot undo another output.
+    unsafe fn scatter(&self, copy: usize, given: &Arguments) {
+        const FIRST_OUTPUT: usize = 4;
+        for (at, &bytes) in self.sizes.iter().enumerate().skip(FIRST_OUTPUT) {
+            // SAFETY: the caller passes the copy of `words`, and the arguments of [`Self::of`].
+            unsafe {
+                core::ptr::copy_nonoverlapping((copy + at * WORD_BYTES) as *const u8, given[at] as *mut u8, bytes)
+            };
+        }
+    }
+}
 
 /// A call of a registered function, as it is stored.
 #[derive(Clone, Copy, Debug, Default)]
@@ -121,7 +173,7 @@ impl Invocation {
             Callback::ErrorHandler => (2, &[whole(0, handle_bytes), whole(1, size_of::<i32>())], 1..2),
             Callback::CopyAttribute => (6, &[whole(4, size_of::<usize>()), whole(5, size_of::<i32>())], 0..2),
             Callback::QueryRequest => (2, &[whole(1, abi.status_bytes)], 0..1),
-            Callback::ByValue => (4, &[], 0..0),
+            Callback::ByValue | Callback::DeleteAttribute => (4, &[], 0..0),
         };
         let mut invocation = Self::default();
         invocation.arguments[..used].copy_from_slice(&given[..used]);
@@ -130,7 +182,8 @@ impl Invocation {
     }
 
     fn range(&self, pointee: &Pointee) -> Range<usize> {
-        let start = self.arguments[pointee.at].wrapping_add_signed(pointee.offset);
+        let at = if pointee.at == EACH_ARGUMENT { 0 } else { pointee.at };
+        let start = self.arguments[at].wrapping_add_signed(pointee.offset);
         start..start + pointee.bytes
     }
 
@@ -151,7 +204,15 @@ impl Invocation {
                 divergence::give_up(format_args!("there is no memory to copy the arguments of an MPI callback"))
             };
             fill(pointee, copy);
-            arguments[pointee.at] = copy.wrapping_add_signed(-pointee.offset);
+            if pointee.at == EACH_ARGUMENT {
+                for at in (0..pointee.bytes / WORD_BYTES)
+                    .filter(|&at| at == 0 || self.arguments.get(at).is_none_or(|&it| it == 0))
+                {
+                    arguments[at] = copy + at * WORD_BYTES;
+                }
+            } else {
+                arguments[pointee.at] = copy.wrapping_add_signed(-pointee.offset);
+            }
             copies.push((pointee.at, copy));
         }
         // SAFETY: the caller passes the function that takes these arguments.
@@ -170,7 +231,7 @@ unsafe fn vector(library: &Library, registered: &Registered, given: &Arguments) 
     // SAFETY: the third argument points to the length, and the fourth to the datatype.
     unsafe {
         let count = if registered.is_large { *(given[2] as *const isize) } else { *(given[2] as *const i32) as isize };
-        let datatype = if registered.is_fortran {
+        let datatype = if registered.is_fortran && library.abi.handle_bytes != size_of::<i32>() {
             library.call_for_word(Helper::TypeFromFortran, [*(given[3] as *const i32) as usize])
         } else {
             library.read_handle(given[3])
@@ -193,7 +254,11 @@ unsafe fn store(library: &Library, registered: &Registered, given: &Arguments) -
     stack.free_end.set((&raw const outer).addr() - OWN_FRAMES);
     // SAFETY: the arguments are valid for the function, so the pointees are readable and the outputs writable.
     let result = unsafe {
-        let (invocation, outputs) = Invocation::of(library, registered, given);
+        let references = References::of(library, registered, given);
+        let (invocation, outputs) = match &references {
+            Some(references) => (references.invocation(given), 0..0),
+            None => Invocation::of(library, registered, given),
+        };
         let head = core::slice::from_raw_parts((&raw const invocation).cast(), size_of::<Invocation>());
         contained::append(CALLBACK, registered.function, head, &invocation.pointees.map(|it| invocation.range(&it)));
         let fill = |pointee: &Pointee, copy| {
@@ -204,6 +269,9 @@ unsafe fn store(library: &Library, registered: &Registered, given: &Arguments) -
             );
         };
         let copy_back = |at, copy| {
+            if let Some(references) = &references {
+                references.scatter(copy, given);
+            }
             for pointee in invocation.pointees[outputs.clone()].iter().filter(|pointee| pointee.at == at) {
                 core::ptr::copy_nonoverlapping(
                     copy as *const u8,

@@ -96,7 +96,9 @@ pub(super) unsafe fn complete(call: &mut Call<'_>, scope: Scope, completion: Com
         let set = Set::of(call, scope, completion);
         let limit = requests::now();
         let error = if role().follows() { Some(replay(call, &set)) } else { record(call, &set) };
-        if let Some(error) = error.filter(|_| call.arguments[set.status_at] != 0) {
+        // A null status is an error, but an empty array of statuses may be null.
+        let has_statuses = call.arguments[set.status_at] != 0 || error == Some(0) && set.count == 0;
+        if has_statuses && let Some(error) = error {
             account(call, &set, limit, error);
         }
         per_thread().scratch.set((set.handles, set.statuses));

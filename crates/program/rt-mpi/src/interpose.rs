@@ -22,7 +22,7 @@ use core::ops::Range;
 use core::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 use relive_mpi_table::Family;
 use relive_rt::gate::boundary;
-use relive_rt::state::opaque;
+use relive_rt::state::{control, opaque};
 use relive_sys::image::loaded::{Module, Modules, Segment, Symbol};
 use relive_sys::image::real_symbol::next_symbol;
 use relive_sys::interpose::stubs::{self, Entered};
@@ -94,6 +94,8 @@ const SHARED_WITH_PROGRAMS: [&[u8]; 13] = [
 pub(super) fn is_shared_with_programs(module: &Module) -> bool {
     SHARED_WITH_PROGRAMS.iter().any(|name| module.name().starts_with(name))
 }
+
+const FORTRAN_BINDINGS: [&[u8]; 3] = [b"libmpi_mpifh", b"libmpichfort", b"libmpifort"];
 
 /// Prefixes of the functions that the library calls directly, bypassing the interceptors.
 const LOCKS: [&[u8]; 3] = [b"pthread_mutex_", b"pthread_rwlock_", b"pthread_spin_"];
@@ -186,7 +188,7 @@ impl Pool {
     }
 }
 
-/// Whether `address` lies in Open MPI's Fortran binding.
+/// Whether `address` lies in the library's Fortran binding.
 pub(super) fn is_fortran_binding(address: usize) -> bool {
     any_seen(address, |seen| seen.is_fortran_binding)
 }
@@ -289,7 +291,7 @@ impl Known {
             is_plug_in: are_plug_ins && !self.before_plug_ins.contains(&module.range().start),
             shown_segments: None,
             pool: Pool::of(module),
-            is_fortran_binding: module.name().starts_with(b"libmpi_mpifh"),
+            is_fortran_binding: FORTRAN_BINDINGS.iter().any(|name| module.name().starts_with(name)),
         }));
         fresh
     }
@@ -324,15 +326,18 @@ fn without_prefix(symbol: &[u8]) -> Option<(&[u8], bool)> {
 
 fn intercept_library(module: &Module, library: &'static Library, stubs: &mut BTreeMap<usize, usize>) {
     let mut by_name = BTreeMap::new();
+    let has_internals = !control::quirks().misses_fortran_attributes;
     let replacement = |symbol: &Symbol| {
-        let (name, is_extension) = without_prefix(symbol.name.to_bytes())?;
+        let whole = symbol.name.to_bytes();
+        let internal = if has_internals { relive_mpi_table::find_internal(whole) } else { None };
+        let (name, is_extension) = if internal.is_some() { (whole, false) } else { without_prefix(whole)? };
         // SAFETY: the module is loaded and relocated.
         let real = unsafe { symbol.function() }?;
         // MPI_X and PMPI_X are usually one function, and then share a stub.
         let stub = *by_name.entry((name, real)).or_insert_with(|| {
             let entry =
                 if is_extension { relive_mpi_table::find_extension(name) } else { relive_mpi_table::find(name) };
-            let known = entry.map(|entry| Binding::Mpi(Target::new(entry, real, library)));
+            let known = internal.or(entry).map(|entry| Binding::Mpi(Target::new(entry, real, library)));
             bind(known.unwrap_or(Binding::Unknown(symbol.name, real)))
         });
         let stub = stub.unwrap_or_else(|| divergence::give_up(format_args!("the MPI library has too many functions")));

@@ -183,9 +183,10 @@ pub enum Callback {
     CopyAttribute,
     /// A generalized request's query function: state, pointer to a status.
     QueryRequest,
-    /// Takes no pointer to memory of the library: an attribute's delete function, a generalized request's free and
-    /// cancel functions.
+    /// Takes no pointer to memory of the library: a generalized request's free and cancel functions.
     ByValue,
+    /// An attribute's delete function: handle, key, value, state.
+    DeleteAttribute,
 }
 
 /// Memory that a function writes through a pointer argument. A null pointer, and `MPI_STATUS_IGNORE`, are skipped.

@@ -18,7 +18,7 @@ pub use abi::{Abi, Combiner, Constant, Family};
 pub use function::{
     Amount, Argument, Buffer, Callback, Class, Completion, Form, Function, Output, Ranks, Scope, Start, Window,
 };
-pub use table::{Entry, all, extensions, find, find_by_id, find_extension, id_of};
+pub use table::{Entry, all, extensions, find, find_by_id, find_extension, find_internal, id_of};
 
 /// Whether the library with this file name is `OpenBLAS`. The threads of its pool only compute for its callers, and give
 /// the same results in any order.

@@ -10,6 +10,7 @@ mod datatype;
 mod environment;
 mod extension;
 mod file;
+mod internal;
 mod language;
 mod one_sided;
 mod point_to_point;
@@ -20,8 +21,8 @@ mod topology;
 use crate::function::{Class, Function, Start};
 use core::fmt::{self, Display, Formatter};
 
-/// The standard functions, followed by the extensions.
-static CHAPTERS: [&[Function]; STANDARD_CHAPTERS + 1] = [
+/// The standard functions, followed by the extensions and the libraries' internal functions.
+static CHAPTERS: [&[Function]; STANDARD_CHAPTERS + 2] = [
     point_to_point::ROWS,
     collective::ROWS,
     datatype::ROWS,
@@ -33,6 +34,7 @@ static CHAPTERS: [&[Function]; STANDARD_CHAPTERS + 1] = [
     tools::ROWS,
     language::ROWS,
     extension::ROWS,
+    internal::ROWS,
 ];
 const STANDARD_CHAPTERS: usize = 10;
 const LARGE_SUFFIX: &str = "_c";
@@ -70,7 +72,13 @@ impl Entry {
 /// The C name, such as `MPI_Recv_c` or `MPIX_Query_cuda_support`.
 impl Display for Entry {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
-        let prefix = if extensions().any(|entry| entry == *self) { "MPIX_" } else { "MPI_" };
+        let prefix = if internal::ROWS.contains(self.function) {
+            ""
+        } else if extensions().any(|entry| entry == *self) {
+            "MPIX_"
+        } else {
+            "MPI_"
+        };
         write!(formatter, "{prefix}{}{}", self.function.name, self.suffix())
     }
 }
@@ -103,6 +111,12 @@ pub fn find_extension(name: &[u8]) -> Option<Entry> {
             && collective::ROWS.contains(entry.function)
     };
     extensions().find(|entry| entry.is_named(name)).or_else(|| find(name).filter(is_persistent_collective))
+}
+
+/// The internal function with this `symbol`, which a library's Fortran binding calls.
+pub fn find_internal(symbol: &[u8]) -> Option<Entry> {
+    let slot = slot_of(id_of(symbol)).filter(|slot| usize::from(slot.chapter) > STANDARD_CHAPTERS)?;
+    Some(slot.entry()).filter(|entry| entry.is_named(symbol))
 }
 
 /// The function or extension whose [`Entry::id`] is `id`.

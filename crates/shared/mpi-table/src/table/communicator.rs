@@ -4,7 +4,7 @@ use super::row::{blocking, local, nonblocking, row};
 use crate::function::Output::{Handle, Int, Ints, String, Word};
 use crate::function::{Callback, Class, Function};
 
-const ATTRIBUTE_CALLBACKS: Class = Class::Register(&[(0, Callback::CopyAttribute), (1, Callback::ByValue)]);
+const ATTRIBUTE_CALLBACKS: Class = Class::Register(&[(0, Callback::CopyAttribute), (1, Callback::DeleteAttribute)]);
 
 pub(super) const ROWS: &[Function] = &[
     local("Attr_delete", &[]),

@@ -240,7 +240,7 @@ impl Comparison<'_> {
                         Callback::ErrorHandler => "handler",
                         Callback::CopyAttribute => "copy",
                         Callback::QueryRequest => "query",
-                        Callback::ByValue => "delete",
+                        Callback::ByValue | Callback::DeleteAttribute => "delete",
                     };
                     self.expect(argument, word, |p| p.is_callback() && p.type_name.to_lowercase().contains(word));
                     callbacks.insert(argument);

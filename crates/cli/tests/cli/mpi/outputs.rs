@@ -1,0 +1,39 @@
+//! Tests that a replay from the inputs gives the program each output of a call, also in unusual calls.
+
+use relive_testing::mpi::Mpi;
+use relive_testing::needs;
+use relive_testing::site::{Site, messages};
+
+/// Returns what `./guest` prints natively, in a recording and in its replay.
+fn same_output(site: &Site) -> String {
+    let native = site.run("$MPIRUN -n 2 ./guest").expect_code(0).text();
+    assert_eq!(site.run("rm -rf T; relive record -o T -- $MPIRUN -n 2 ./guest").expect_code(0).text(), native);
+    let replayed = site.run("relive replay T").expect_code(0);
+    assert_eq!((replayed.text(), messages(&replayed)), (native.clone(), vec![]));
+    native
+}
+
+fn empty_arrays_of_requests(mpi: Mpi) {
+    assert_eq!(same_output(&mpi.site_with("mpi/no_requests.c")), "1 1 1 1 1\n");
+}
+
+fn attributes_in_fortran(mpi: Mpi, compiler: &str) {
+    needs::program("gfortran").require();
+    let site = mpi.site();
+    for (binding, lines) in [("", 7), ("-DF08", 6)] {
+        site.run(&format!("{compiler} -g {binding} -o guest \"$GUESTS\"/mpi/attributes.F90")).expect_code(0);
+        assert_eq!(same_output(&site).lines().count(), lines, "{binding}");
+    }
+}
+
+for_both!(empty_arrays_of_requests(full));
+
+#[test(full)]
+fn attributes_in_fortran_with_open_mpi() {
+    attributes_in_fortran(Mpi::Open, "mpif90.openmpi");
+}
+
+#[test(full)]
+fn attributes_in_fortran_with_mpich() {
+    attributes_in_fortran(Mpi::Mpich, "mpif90.mpich");
+}
