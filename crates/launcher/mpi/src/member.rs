@@ -64,9 +64,10 @@ impl Member {
     /// Reads this process's rank from the environment. Returns `None` if no MPI launcher started it.
     pub fn from_environment() -> Option<Self> {
         let read_rank = |[rank, size]: [&'static str; 2]| Some((rank, number(rank)?, number(size)?));
-        // With `-pmi-port`, Hydra tells the number of ranks only to the MPI library.
-        let by_port = || Some(("PMI_ID", number("PMI_ID")?, super::Launcher::of_ancestor()?.count()?));
-        let found = RANK_VARIABLES.into_iter().find_map(read_rank).or_else(by_port);
+        // `prterun`, and Hydra with `-pmi-port`, tell the number of ranks only to the MPI library.
+        let ask_launcher = |rank| Some((rank, number(rank)?, super::Launcher::of_ancestor()?.count()?));
+        let found = RANK_VARIABLES.into_iter().find_map(read_rank);
+        let found = found.or_else(|| ["PMI_ID", "PMIX_RANK"].into_iter().find_map(ask_launcher));
         let (name, rank, size) = found.filter(|(_, rank, size)| rank < size)?;
         let parent = getppid()?.as_raw_nonzero().get().cast_unsigned();
         // An interactive shell that a batch system has started is rank 0 of 1. The commands typed there are not.
@@ -117,7 +118,20 @@ impl Member {
 }
 
 fn local_ranks() -> u32 {
-    ["OMPI_COMM_WORLD_LOCAL_SIZE", "MPI_LOCALNRANKS"].into_iter().find_map(number).unwrap_or(1)
+    let of_slurm = || tasks_on_host(&env::var("SLURM_STEP_TASKS_PER_NODE").ok()?, number("SLURM_NODEID")?);
+    ["OMPI_COMM_WORLD_LOCAL_SIZE", "MPI_LOCALNRANKS"].into_iter().find_map(number).or_else(of_slurm).unwrap_or(1)
+}
+
+/// The number for host `index` in a list of Slurm, in which `2(x3),1` stands for `2,2,2,1`.
+fn tasks_on_host(list: &str, mut index: u32) -> Option<u32> {
+    for item in list.split(',') {
+        let (tasks, hosts) = item.trim_end_matches(')').split_once("(x").unwrap_or((item, "1"));
+        match index.checked_sub(hosts.parse().ok()?) {
+            Some(rest) => index = rest,
+            None => return tasks.parse().ok(),
+        }
+    }
+    None
 }
 
 fn job_name(parent: u32) -> Option<String> {
@@ -184,4 +198,15 @@ pub fn linked(path: &Path, is_rank: bool) -> Linked {
             .or_else(|| (is_rank && defines_mpi()).then_some(Linked::Static))
     };
     inspect().unwrap_or(Linked::No)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::tasks_on_host;
+
+    #[test]
+    fn the_list_of_slurm_repeats_counts() {
+        let counts = [0, 2, 3, 4, 5].map(|host| tasks_on_host("2(x3),1,16", host));
+        assert_eq!(counts, [Some(2), Some(2), Some(1), Some(16), None]);
+    }
 }

@@ -131,3 +131,14 @@ fn a_replay_kills_a_launcher_that_outlives_its_ranks() {
     assert_eq!(replayed.text(), recorded.text());
     expect_message(&replayed, &["the MPI launcher did not exit after its ranks, and was killed"]);
 }
+
+#[test(long)]
+fn the_launchers_and_options_of_open_mpi_5_start_a_job() {
+    let site = Mpi::Open5.site_with("mpi/receives.c");
+    let prterun = "$(dirname $MPICC)/prterun --allow-run-as-root --map-by :oversubscribe";
+    for launcher in [prterun, "$MPIRUN --prepend-env 'EXTRA[:]' /lib"] {
+        let recorded = site.run(&format!("rm -rf T; relive record -o T -- {launcher} -n 3 ./guest")).expect_code(0);
+        assert_eq!(site.run("relive replay T").expect_code(0).text(), recorded.text(), "{launcher}");
+        assert_eq!(site.run("relive replay --run-again T").expect_code(0).text(), recorded.text(), "{launcher}");
+    }
+}

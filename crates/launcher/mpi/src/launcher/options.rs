@@ -37,10 +37,12 @@ const MPIRUN: Syntax = Syntax {
         localhost map-by max-restarts max-vm-size membind nameserver npernode npersocket ompi-server \
         order-nodes outfile-pattern output output-filename path personality ppn ppr prefix preload-files \
         prepend-pattern rank-by report-pid report-uri rmk stdin timeout topolib tune usize wd wdir x \
-        xml-file xterm",
-    with_name_and_value: "env genv gmca mca omca pmixmca prtemca",
+        xml-file xterm app-prefix forward-signals gpu-support initial-errhandler memory-alloc-kinds \
+        output-directory pmix-prefix pset rtos runtime-options set-env spawn-timeout stream-buffering \
+        tmpdir unset-env with-ft",
+    with_name_and_value: "append-env env genv gmca gpmixmca mca omca pmixmca prepend-env prtemca",
     counts: "c n np",
-    hosts: "H default-hostfile f host hostfile hosts machinefile rankfile rf",
+    hosts: "H add-host add-hostfile default-hostfile f host hostfile hosts machinefile rankfile rf",
     program_files: "app configfile",
     is_slurm: false,
 };
@@ -207,6 +209,7 @@ mod tests {
             ("mpirun --unknown value a", "a"),
             ("mpirun --unknown a input", "a input"),
             ("mpirun --unknown -n 2 a b", "a b"),
+            ("mpirun --prepend-env X[:] b --tmpdir ssh a", "a"),
             ("mpirun --version", ""),
             ("srun -n2 -J time --mpi=pmi2 -l a b", "a b"),
             ("srun -ln 2 a", "a"),
