@@ -54,8 +54,14 @@ relive hunt "${words[@]}" >"$work/result.json" 2>"$work/report.txt" || status=$?
 trace=()
 if [ $status = 66 ]; then
     trace=("$work/failure")
+    # A pack holds one rank of an MPI job: the one that failed, if the hunt names one.
+    rank=()
+    if [ -f "$work/failure/job.json" ]; then
+        number=$(grep -m 1 -oP '"rank": *\K\d+' "$work/result.json" | head -n 1) || number=0
+        rank=(--rank "$number")
+    fi
     # The report is worth having even without a pack, and then says why there is none.
-    relive pack "${keep[@]}" "$work/failure" -o "$results/failure.relive" 2>>"$work/report.txt" || true
+    relive pack "${keep[@]}" "${rank[@]}" "$work/failure" -o "$results/failure.relive" 2>>"$work/report.txt" || true
 fi
 # Blanking changes no length, so one replay serves both files.
 length=$(wc -c <"$work/result.json")

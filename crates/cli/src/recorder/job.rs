@@ -41,7 +41,7 @@ pub(crate) fn run(options: &RecordArgs) -> Result<Option<u8>> {
     if options.job.is_some() {
         bail!(
             "record the job: the launcher gives this process no rank or no number of ranks; with srun add --mpi=pmix or \
-             --mpi=pmi2, and with mpiexec leave out -pmi-port"
+             --mpi=pmi2, with prterun add -n, and with mpiexec leave out -pmi-port"
         );
     }
     let program = Program::find_any(&options.program).map_err(with_exit_code)?;
@@ -81,7 +81,11 @@ fn check(options: &RecordArgs) -> Result<()> {
             "--learn",
             "record with --learnt FILE, run `relive races --rank N --learnt FILE`, and record again",
         ),
-        (options.chaos.is_on && asks_for_inputs(options), "--chaos with --messages", "leave that out"),
+        (
+            options.chaos.is_on && (options.messages || options.require_inputs || options.learnt.is_some()),
+            "--chaos with --messages",
+            "leave that out",
+        ),
         (options.then.is_some(), "--then", "run `relive races --rank N` afterwards"),
         (options.duration.is_some(), "--duration", "its ranks would stop at inconsistent points"),
         (options.max_size.is_some(), "--max-size", "its ranks would stop at inconsistent points"),
@@ -129,6 +133,8 @@ fn options_of_rank(options: &RecordArgs, program: &Program, member: &Member) -> 
         chosen.rank_trace.budget = Some(budget()?);
     }
     if asks_for_inputs(options) {
+        // A hunt with `--cpu` needs the order, to repeat a run's choices.
+        chosen.rank_trace.holds_order = options.chaos.is_on;
         return Ok(chosen);
     }
     if options.order_only {

@@ -3,6 +3,7 @@
 //! Each line that a page shows below a command must be in its output. Only blanks, what `…` leaves out, and the numbers
 //! that depend on the schedule may differ. The examples of the releases must also exit as they did then.
 
+use relive_testing::mpi::Mpi;
 use relive_testing::sandbox::Sandbox;
 use relive_testing::{REPOSITORY, needs};
 use std::fmt::Write;
@@ -162,6 +163,21 @@ fn mpi_job() {
     }
     let settings = "OMPI_ALLOW_RUN_AS_ROOT=1 OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1 OMPI_MCA_rmaps_base_oversubscribe=1";
     follow(MPI_PAGE, &format!("{settings} {ON_LOOPBACK}"));
+}
+
+#[test(full)]
+fn the_action_packs_the_rank_of_a_job_that_fails() {
+    let site = Mpi::Mpich.site();
+    let source = "#include <mpi.h>\nint main(void) { int rank; MPI_Init(0, 0); MPI_Comm_rank(MPI_COMM_WORLD, &rank); \
+                  MPI_Finalize(); return rank; }\n";
+    site.write("job.c", source);
+    site.run(&format!(
+        "$MPICC -g job.c; COMMAND=\"$MPIRUN -n 2 ./a.out\" SHARD=0 SEED=1 TIME=10m OPTIONS='-n 2' CPU=x86-64-v2 \
+         RUNNER_TEMP=$PWD GITHUB_OUTPUT=outputs GITHUB_STEP_SUMMARY=summary \
+         bash '{REPOSITORY}/.github/actions/hunt/hunt.sh'"
+    ))
+    .expect_code(66);
+    site.run(". ./outputs; relive replay $folder/failure.relive").expect_code(1);
 }
 
 #[test(full)]
