@@ -9,6 +9,7 @@ mod deadlocks;
 mod debugging;
 mod default_trace;
 mod failures;
+mod heap;
 mod hunting;
 mod hybrid;
 mod launching;

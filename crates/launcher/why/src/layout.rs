@@ -36,8 +36,9 @@ impl Layout {
         let manifest = &replayer.recording().manifest;
         let unwinder = Unwinder::new(code.clone());
         let allocator = Allocator::find(code.iter().filter_map(|mapping| unwinder.module(mapping.start)));
-        let has_heap_headers =
-            !manifest.quirks().uses_own_heap && manifest.mpi.is_none() && allocator.is_none_or(|it| it.is_of_glibc);
+        let quirks = manifest.quirks();
+        let uses_own_heap = quirks.uses_own_heap || quirks.gives_ranks_own_heap && manifest.mpi.is_some();
+        let has_heap_headers = !uses_own_heap && allocator.is_none_or(|it| it.is_of_glibc);
         let has_heap_in_modules = allocator.is_some_and(|it| it.uses_modules());
         let heap_functions = allocator.map(|it| it.functions);
         let mut layout = Self {

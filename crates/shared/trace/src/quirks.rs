@@ -135,6 +135,8 @@ quirks! {
     ignores_aio_priority before 21,
     /// The Fortran bindings of MPI reach the library's attributes without a record.
     misses_fortran_attributes before 21,
+    /// An MPI rank has relive's own heap in place of glibc's.
+    gives_ranks_own_heap before 21,
     /// A host lookup excludes the others also while it waits for a name server.
     holds_hosts_in_waits before 21,
     /// `perror` locks its stream before libc locks the list of streams.

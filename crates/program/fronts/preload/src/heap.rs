@@ -22,9 +22,9 @@ use relive_trace::control::flag;
 /// Call once, at start-up, with the process's environment.
 pub(crate) unsafe fn take_over(environment: *const *const c_char) {
     let libc = module::find(next_symbol(c"gnu_get_libc_version", None));
-    // The MPI library does not run in the replay of a self-contained trace. Code that shares state with it then frees
-    // other blocks, which in glibc's heap would be other events.
-    if !control::quirks().uses_own_heap && !control::has_flag(flag::MPI) {
+    let quirks = control::quirks();
+    let is_old = quirks.uses_own_heap || quirks.gives_ranks_own_heap && control::has_flag(flag::MPI);
+    if !is_old {
         // SAFETY: guaranteed by the caller.
         let tunables = unsafe { variable(environment, "GLIBC_TUNABLES") }.map_or(&[][..], CStr::to_bytes);
         // SAFETY: as above.

@@ -308,8 +308,24 @@ impl Module {
     /// # Safety
     /// As for [`Module::replace_symbols`].
     pub unsafe fn replace_relocated_pointer(&self, old: usize, new: usize) {
-        let Some(relro) = self.segments.iter().find(|segment| segment.kind == PT_GNU_RELRO) else { return };
-        let range = self.span(relro);
+        if let Some(relro) = self.segments.iter().find(|segment| segment.kind == PT_GNU_RELRO) {
+            // SAFETY: guaranteed by the caller.
+            unsafe { self.replace_pointer(self.span(relro), old, new) };
+        }
+    }
+
+    /// Replaces each pointer to the function `old` in the module's data, also among the variables.
+    ///
+    /// # Safety
+    /// As for [`Module::replace_symbols`]. No other thread may write such a variable meanwhile.
+    pub unsafe fn replace_stored_pointer(&self, old: usize, new: usize) {
+        for segment in self.segments.iter().filter(|segment| segment.kind == PT_LOAD && segment.flags & PF_WRITE != 0) {
+            // SAFETY: guaranteed by the caller.
+            unsafe { self.replace_pointer(self.span(segment), old, new) };
+        }
+    }
+
+    unsafe fn replace_pointer(&self, range: Range<usize>, old: usize, new: usize) {
         for address in (range.start.next_multiple_of(8)..range.end & !7).step_by(8) {
             let word = address as *mut usize;
             // SAFETY: an aligned word of the mapped segment, which is writable while it is written.

@@ -165,16 +165,17 @@ unsafe extern "C" fn realloc(block: *mut u8, size: usize) -> *mut u8 {
         if block.is_null() {
             return malloc(size);
         }
-        if heap::owns(block) {
+        // A block of the MPI library moves to glibc's heap if the program resizes it, because a replay has it there.
+        if heap::owns(block) && (malloc::is_bypassed() || !heap::is_from_mpi_library(block)) {
             return own::realloc(block, size);
         }
-        if !malloc::is_bypassed() {
+        if !malloc::is_bypassed() && !heap::owns(block) {
             return malloc::reallocate(block, size, || call(Function::Realloc as usize, [block.addr(), size, 0]));
         }
-        let moved = own::malloc(size);
+        let moved = malloc(size);
         if !moved.is_null() {
             core::ptr::copy_nonoverlapping(block, moved, size.min(malloc_usable_size(block)));
-            malloc::free(block);
+            free(block);
         }
         moved
     }

@@ -35,7 +35,14 @@ pub(crate) fn separate() {
     for (name, new) in replacements {
         if let Some(old) = modules[0].plt_address(name.as_bytes()).or_else(|| libc.find(name.as_bytes())) {
             // SAFETY: libc's functions lead to the same heaps, and each accepts the blocks of the other.
-            unsafe { loader.replace_relocated_pointer(old, new as usize) };
+            unsafe {
+                if control::quirks().gives_ranks_own_heap {
+                    loader.replace_relocated_pointer(old, new as usize);
+                } else {
+                    // The table of unique symbols keeps the `free` that belongs to its block.
+                    loader.replace_stored_pointer(old, new as usize);
+                }
+            }
         }
     }
 }

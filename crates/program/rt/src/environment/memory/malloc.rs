@@ -14,6 +14,7 @@ pub mod tcache;
 use super::heap;
 use crate::gate::operation::{Action, are_accesses_wanted};
 use crate::scheduler::has_option;
+use crate::state::opaque;
 use crate::state::thread::{self, Thread};
 pub use arenas::Arenas;
 pub(super) use arenas::HEAP_BYTES;
@@ -122,7 +123,7 @@ pub fn is_used() -> bool {
 /// Whether the calling thread must allocate from relive's own heap now.
 #[inline]
 pub fn is_bypassed() -> bool {
-    caller().is_some_and(|thread| thread.passthrough.get() || thread.malloc.uses_own_heap.get())
+    caller().map_or_else(opaque::is_on, |thread| thread.passthrough.get() || thread.malloc.uses_own_heap.get())
 }
 
 /// Runs libc functions that only the runtime needs, and keeps their blocks out of the program's heap.
@@ -240,7 +241,8 @@ pub unsafe fn reallocate(block: *mut u8, size: usize, function: impl FnOnce() ->
 pub unsafe fn free(block: *mut u8) {
     // SAFETY: guaranteed by the caller.
     unsafe {
-        if defer_free(block) {
+        // A replay may lack the MPI library, so that must not change the program's heap.
+        if opaque::is_on() || defer_free(block) {
             return;
         }
         report_freed(block);
