@@ -75,17 +75,14 @@ pub(crate) fn record_for_races(options: &RecordArgs) -> Result<Option<PathBuf>> 
 }
 
 fn check(options: &RecordArgs) -> Result<()> {
+    let omits_order = options.messages || options.require_inputs || options.learnt.is_some();
     let unsupported = [
         (
             options.learn,
             "--learn",
             "record with --learnt FILE, run `relive races --rank N --learnt FILE`, and record again",
         ),
-        (
-            options.chaos.is_on && (options.messages || options.require_inputs || options.learnt.is_some()),
-            "--chaos with --messages",
-            "leave that out",
-        ),
+        (options.chaos.is_on && omits_order, "--chaos with --messages", "leave that out"),
         (options.then.is_some(), "--then", "run `relive races --rank N` afterwards"),
         (options.duration.is_some(), "--duration", "its ranks would stop at inconsistent points"),
         (options.max_size.is_some(), "--max-size", "its ranks would stop at inconsistent points"),

@@ -83,9 +83,7 @@ fn name_other_traces(folder: &Path, runs: u64) {
     message::say(line);
     if original.exists() {
         let debug = command(&["replay", "--gdb"], &original);
-        message::say(format_args!(
-            "the first lines show the run before it was simplified; for their [positions]: {debug}"
-        ));
+        message::say(format_args!("the first lines show the run before it was simplified; to debug that: {debug}"));
     }
 }
 
