@@ -144,8 +144,8 @@ impl References {
         for (at, &bytes) in self.sizes.iter().enumerate().skip(FIRST_OUTPUT) {
             // SAFETY: the caller passes the copy of `words`, and the arguments of [`Self::of`].
             unsafe {
-                core::ptr::copy_nonoverlapping((copy + at * WORD_BYTES) as *const u8, given[at] as *mut u8, bytes)
-            };
+                core::ptr::copy_nonoverlapping((copy + at * WORD_BYTES) as *const u8, given[at] as *mut u8, bytes);
+            }
         }
     }
 }
