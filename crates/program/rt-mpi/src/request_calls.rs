@@ -64,6 +64,11 @@ pub(super) unsafe fn create(call: &mut Call<'_>, request: Argument, start: Start
     // SAFETY: the arguments are valid for the function.
     unsafe {
         if call.target.entry.function.name == "Grequest_start" {
+            // Such callbacks take their arguments by reference, and the binding goes on to use the library's own request.
+            if role().stores() && crate::interpose::is_fortran_binding(call.pc) {
+                call::refuse(&call.target.entry, "its callbacks are in Fortran", call.pc);
+                return call.real();
+            }
             crate::pending::forbid_queries();
             callbacks::register(call, &[(0, Callback::QueryRequest), (1, Callback::ByValue), (2, Callback::ByValue)]);
         }

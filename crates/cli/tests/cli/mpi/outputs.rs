@@ -3,6 +3,7 @@
 use relive_testing::mpi::Mpi;
 use relive_testing::needs;
 use relive_testing::site::{Site, messages};
+use relive_testing::timed::TOOL_FAILED;
 
 /// Returns what `./guest` prints natively, in a recording and in its replay.
 fn same_output(site: &Site) -> String {
@@ -36,4 +37,15 @@ fn attributes_in_fortran_with_open_mpi() {
 #[test(full)]
 fn attributes_in_fortran_with_mpich() {
     attributes_in_fortran(Mpi::Mpich, "mpif90.mpich");
+}
+
+#[test(full)]
+fn a_generalized_request_in_fortran_ends_the_recording_and_not_the_program() {
+    needs::program("gfortran").require();
+    let site = Mpi::Mpich.site();
+    site.run("mpif90.mpich -g -o guest $GUESTS/mpi/generalized.f90").expect_code(0);
+    let recorded = site.run("relive record -o T -- $MPIRUN -n 1 ./guest");
+    assert_eq!(recorded.text().trim(), "done", "{}", recorded.stderr);
+    assert!(recorded.stderr.contains("MPI_Grequest_start cannot be replayed"), "{}", recorded.stderr);
+    site.run("relive replay T").expect_code(TOOL_FAILED);
 }
