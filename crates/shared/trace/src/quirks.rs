@@ -137,6 +137,8 @@ quirks! {
     misses_fortran_attributes before 21,
     /// An MPI rank has relive's own heap in place of glibc's.
     gives_ranks_own_heap before 21,
+    /// At the serial level, the frames of a signal's first arrival stay on the stack of the recording.
+    keeps_frames_of_deferred_signals before 21,
     /// A host lookup excludes the others also while it waits for a name server.
     holds_hosts_in_waits before 21,
     /// `perror` locks its stream before libc locks the list of streams.

@@ -37,6 +37,10 @@ fn a_collector_does_not_scan_the_library(mpi: Mpi) {
     assert!(said.len() == 1, "{said:?}");
 }
 
+fn a_handler_finds_the_same_stack_below_it(mpi: Mpi) {
+    replays(&mpi.site_with("mpi/below_handler.c"), "-n 1 ./guest");
+}
+
 fn a_context_switch_inside_the_list_of_modules_replays(mpi: Mpi) {
     let site = mpi.site_with("mpi/modules.c");
     site.run("relive record --level serial -o T -- $MPIRUN -n 1 ./guest").expect_code(0);
@@ -53,6 +57,7 @@ for_both!(
     every_kind_of_copy_is_regenerated,
     memory_figures_and_uninitialised_bytes_replay(full),
     a_collector_does_not_scan_the_library(full),
+    a_handler_finds_the_same_stack_below_it(full),
     a_context_switch_inside_the_list_of_modules_replays(full),
     shared_windows_and_many_flushes_replay(full),
 );

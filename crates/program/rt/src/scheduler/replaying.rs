@@ -439,7 +439,7 @@ pub(super) fn stop(thread: &Thread, context: &mut Context) -> Pace {
                 if is_syscall_level() {
                     direct::deliver(thread, context);
                 } else {
-                    positioned::send(thread, &Info::from_us(number.into(), control::pid()));
+                    positioned::send(thread, &Info::from_us(number.into(), control::pid()), context);
                 }
                 return Pace::Run;
             }

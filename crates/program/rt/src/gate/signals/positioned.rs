@@ -6,10 +6,13 @@
 
 use super::{deferred, siginfo};
 use crate::gate::{kernel_clock, record};
+use crate::state::checked_memory;
 use crate::state::control::{self, Mode};
 use crate::state::object_clock::{Internal, internal};
 use crate::state::thread::Thread;
+use relive_dbi::{Context, Gpr};
 use relive_order::Kind;
+use relive_sys::image::address_map::{STACK_END, STACK_MAX};
 use relive_sys::linux::signal::{Info, queue};
 
 /// Whether the thread has a deferred signal for its next tick.
@@ -23,9 +26,27 @@ pub(crate) fn take(thread: &Thread) -> Option<Info> {
 }
 
 /// Sends the thread a signal that arrives when it leaves its current stop. Runs natively.
-pub(crate) fn send(thread: &Thread, info: &Info) {
+pub(crate) fn send(thread: &Thread, info: &Info, stopped: &Context) {
+    clear_below(thread, stopped.general[usize::from(Gpr::RSP.number())] as usize);
     thread.signals.positioned.set(info);
     queue(control::pid(), thread.tid.get(), info);
+}
+
+/// Zeroes the stack that the signal's first arrival has used, which a replay lacks. The handler's frames will lie there,
+/// and a garbage collector scans the words that they leave uninitialised.
+fn clear_below(thread: &Thread, pointer: usize) {
+    const RED_ZONE: usize = 128;
+    /// `SIGSTKSZ`, which holds the signal's frame and that of the `SIGSYS` at its return.
+    static ZEROS: [u8; 8192] = [0; 8192];
+    if !control::has_environment() || control::quirks().keeps_frames_of_deferred_signals {
+        return;
+    }
+    // A coroutine's stack and an alternate stack may end sooner, with no guard.
+    let own = thread.stack.get().map_or(STACK_END - STACK_MAX..STACK_END, |it| it.bottom()..it.bottom() + it.size());
+    if own.contains(&pointer) && thread.altstack.get().is_none() {
+        let start = (pointer - RED_ZONE - ZEROS.len()).max(own.start);
+        checked_memory::write(start, &ZEROS[..(pointer - RED_ZONE).saturating_sub(start)]);
+    }
 }
 
 /// Returns whether this is the signal that [`send`] has sent. If so, records or replays its delivery, and puts the

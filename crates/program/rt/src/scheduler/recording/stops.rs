@@ -78,7 +78,7 @@ pub(in crate::scheduler) fn stop(thread: &Thread, context: &mut Context, cause: 
     {
         stalls::at_point(thread, context, kind);
     }
-    send_positioned_signal(thread, ip);
+    send_positioned_signal(thread, context);
     go_on(thread, context, cause, is_new)
 }
 
@@ -116,12 +116,12 @@ fn go_on(thread: &Thread, context: &mut Context, cause: Cause, is_new: bool) -> 
 }
 
 /// Logs and sends a signal that waits for the thread's next position, unless a replay could not find this one.
-fn send_positioned_signal(thread: &Thread, ip: u64) {
+fn send_positioned_signal(thread: &Thread, context: &Context) {
     if !thread.serial.recording.is_unrepeatable.get()
         && let Some(signal) = positioned::take(thread)
     {
-        log::append(thread, Entry::Signal(position(thread), ip, signal.number as u8));
-        positioned::send(thread, &signal);
+        log::append(thread, Entry::Signal(position(thread), context.ip, signal.number as u8));
+        positioned::send(thread, &signal, context);
         thread.serial.recording.steps_left.set(0);
     }
 }
