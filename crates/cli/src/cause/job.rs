@@ -5,7 +5,7 @@ use crate::exit::ExitWith;
 use crate::mpi::replay::{JobReplay, JobReplayOptions};
 use crate::timeline::blocked;
 use crate::timeline::ranks::Ranks;
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use indicatif::ProgressBar;
 use relive_processes::launch::supervise::Outcome;
 use relive_store::failure::describe_process;
@@ -115,7 +115,8 @@ impl Start<'_> {
                     chain.end = End::Limit;
                     break;
                 }
-                let Err(error) = self.cross(chain, &received, question, bar) else { continue };
+                let crossed = self.cross(chain, &received, question, bar, &mut explanation.notes);
+                let Err(error) = crossed else { continue };
                 match (error.downcast_ref(), error.downcast_ref()) {
                     (Some(&WhyError::Interrupted(signal)), _) => return Err(WhyError::Interrupted(signal)),
                     (_, Some(&ExitWith { code: code @ 129.., .. })) => {
@@ -132,7 +133,14 @@ impl Start<'_> {
     }
 
     /// Adds the links of one sender to `chain`, whose last link has `received` the value.
-    fn cross(&self, chain: &mut Chain, received: &Received, question: &Question<'_>, bar: &ProgressBar) -> Result<()> {
+    fn cross(
+        &self,
+        chain: &mut Chain,
+        received: &Received,
+        question: &Question<'_>,
+        bar: &ProgressBar,
+        notes: &mut Vec<String>,
+    ) -> Result<()> {
         let last = chain.links.last_mut().expect("a link has received the value");
         let rank = last.site.rank.expect("the process is a rank");
         let own = self.ranks.messages_of(&[rank])?;
@@ -156,10 +164,10 @@ impl Start<'_> {
         }
         let origin =
             origin_of(&messages, rank, &buffers[&rank], received).context("the ranks do not agree on the operation")?;
-        let follow = |source: &Source, is_only_listed| -> Result<(Chain, Vec<u8>)> {
+        let follow = |source: &Source, call: Option<usize>, is_only_listed| -> Result<(Chain, Vec<u8>)> {
             let unknown = || format!("the trace of rank {} does not describe its buffer", source.rank);
             let address = messages.sent_address(&origin, source, |rank| buffers.get(&rank)).with_context(unknown)?;
-            let call = messages.calls[source.side.with_context(unknown)?.started];
+            let call = messages.calls[call.or(source.side.map(|side| side.started)).with_context(unknown)?];
             let sent = Sent {
                 thread: call.thread,
                 step: call.begin.with_context(unknown)?,
@@ -176,16 +184,25 @@ impl Start<'_> {
         };
         let mut chosen = Some(0);
         if origin.is_reduction {
-            let listed = origin.sources.iter().map(|source| follow(source, true)).collect::<Result<Vec<_>>>()?;
+            let listed = origin.sources.iter().map(|source| follow(source, None, true)).collect::<Result<Vec<_>>>()?;
             chosen = outstanding(&listed, received);
             let others = listed.into_iter().enumerate().filter(|&(index, _)| Some(index) != chosen);
             chain.links.extend(others.flat_map(|(_, (listed, _))| listed.links));
             chain.end = End::Reduction;
         }
         let Some(source) = chosen.and_then(|index| origin.sources.get(index)) else { return Ok(()) };
-        let (rest, contents) = follow(source, false)?;
+        let (mut rest, mut contents) = follow(source, None, false)?;
+        let completed = source.side.and_then(|side| side.completed.filter(|&call| call != side.started));
         if !origin.is_reduction && contents != received.contents {
-            bail!("rank {} had other bytes in its buffer when the send began", source.rank);
+            if completed.is_some() {
+                (rest, contents) = follow(source, completed, false)?;
+            }
+            ensure!(
+                contents == received.contents,
+                "rank {} had other bytes in its buffer when the send began",
+                source.rank
+            );
+            notes.push(format!("rank {} stored the value while its send was pending, which is a race", source.rank));
         }
         chain.links.extend(rest.links);
         chain.end = rest.end;

@@ -23,7 +23,9 @@ use identify::Identification;
 use ordering::PlainReplay;
 use relive_binaries::ordered_accesses::OrderedAccesses;
 use relive_processes::restrictions;
-use relive_race_reports::raw::{NO_THREAD, RawDivergence, RawReport, RawThread, RawUnobserved, RawUnplaced};
+use relive_race_reports::raw::{
+    AccessKind, NO_THREAD, RawDivergence, RawReport, RawThread, RawUnobserved, RawUnplaced,
+};
 use relive_race_reports::text::first_cause;
 use relive_race_reports::{Options, Report};
 use relive_session::replay::{Ending, Policy, ReplayError, Replayed, Replayer};
@@ -129,10 +131,17 @@ pub fn cause_of_divergence(
 ) -> Result<Option<String>, ReplayError> {
     restrictions::check_detector().map_err(ReplayError::Restricted)?;
     let accesses = replayer.recording().manifest.level == Level::Atomics;
+    let is_rank = replayer.recording().manifest.mpi.is_some();
     let mut detector = Detector::new(replayer.silent());
     detector.replayer.instrument_mut().stuck_spin = stuck_spin;
     let extras = AnalysisExtras { accesses, ordering_first: false };
     let analysis = detector.run_passes(options, extras, &PlainReplay::Unknown, on_pass)?;
+    if is_rank {
+        // The races of threads that take turns replay, and a write to a pending send changes nothing in its own rank.
+        let mut report = Report::new(&analysis.found, options);
+        report.races.retain(|race| race.accesses[0].kind == AccessKind::Receive);
+        return Ok(first_cause(report));
+    }
     let atomic = |places| format!("a race on an atomic variable: {}", fidelity::unordered_at(places));
     Ok(first_cause(Report::new(&analysis.found, options)).or(analysis.unordered.as_deref().map(atomic)))
 }

@@ -29,6 +29,7 @@ pub fn of(race: &Race) -> String {
         RaceKind::UseAfterFree => "use after free",
         RaceKind::ForeignUnlock => "foreign unlock",
         RaceKind::DestroyedLocked => "destroyed locked",
+        RaceKind::PendingBuffer => "pending buffer",
     };
     let variable = race.object.variable().map_or_default(|name| format!("\n{name}"));
     format!("{:016x}", hash(format!("{kind}\n{}\n{}{variable}", sides[0], sides[1]).as_bytes()))

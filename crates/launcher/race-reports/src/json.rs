@@ -89,9 +89,16 @@ impl<'a> RaceJson<'a> {
             other_lines: race.other_locations(),
             hint: race.hint(),
             accesses: race.accesses.iter().map(|access| AccessJson::new(report, race, access)).collect(),
+            completion: race.completion.as_ref().map(|call| OriginJson::new(report, call)),
             suppressed: race.suppressed.as_deref(),
             suppression: race.suppression.as_deref(),
         }
+    }
+}
+
+impl<'a> OriginJson<'a> {
+    fn new(report: &Report, origin: &'a Origin) -> Self {
+        Self { thread: origin.thread.map(|number| thread(report, number)), stack: stack(&origin.stack) }
     }
 }
 
@@ -120,10 +127,7 @@ impl<'a> ObjectJson<'a> {
                 found.placed(race.address, global.start, global.size, global.declared.as_ref())
             }
             Object::Heap(Block { start, size, allocated, freed }) => {
-                let origin = |origin: &'a Origin| OriginJson {
-                    thread: origin.thread.map(|number| thread(report, number)),
-                    stack: stack(&origin.stack),
-                };
+                let origin = |origin| OriginJson::new(report, origin);
                 let (allocated, freed) = (Some(origin(allocated)), freed.as_ref().map(origin));
                 Self { kind: ObjectKind::Heap, allocated, freed, ..unknown }.placed(race.address, *start, *size, None)
             }

@@ -41,7 +41,7 @@ fn stacks(raw: &mut RawReport) -> impl Iterator<Item = &mut RawStack> {
             let locks = access.locks.iter_mut().map(|lock| &mut lock.stack);
             std::iter::once(&mut access.stack).chain(locks)
         });
-        accesses.chain(origins.map(|origin| &mut origin.stack))
+        accesses.chain(origins.chain(race.completion.as_mut()).map(|origin| &mut origin.stack))
     });
     created.chain(of_races)
 }

@@ -99,11 +99,14 @@ pub enum RaceKind {
     ForeignUnlock,
     /// A mutex was destroyed while it was locked.
     DestroyedLocked,
+    /// The buffer of an MPI operation was accessed before the operation was complete.
+    PendingBuffer,
 }
 
 impl RaceKind {
     /// All kinds, in the order of their numbers in the wire format and of SARIF's rules.
-    pub const ALL: [Self; 5] = [Self::Data, Self::Free, Self::UseAfterFree, Self::ForeignUnlock, Self::DestroyedLocked];
+    pub const ALL: [Self; 6] =
+        [Self::Data, Self::Free, Self::UseAfterFree, Self::ForeignUnlock, Self::DestroyedLocked, Self::PendingBuffer];
 
     /// True if the finding is a misused mutex, whose first access is the lock.
     pub(crate) const fn is_misuse(self) -> bool {
@@ -143,6 +146,8 @@ pub struct RawRace {
     pub accesses: [RawAccess; 2],
     /// The heap block in which the bytes lie.
     pub block: Option<RawBlock>,
+    /// For a pending buffer: the call that has completed its operation later, if one has.
+    pub completion: Option<RawOrigin>,
     /// For a possible race: what would show whether atomic operations order it. The launcher adds this.
     pub lacking: Option<Lacking>,
     /// Whether the replay has seen a locked instruction or a futex call use the bytes. The launcher adds this.
@@ -185,6 +190,10 @@ pub enum AccessKind {
     Unlock,
     /// The destruction of a locked mutex.
     Destroy,
+    /// The start of an MPI operation that reads its buffer.
+    Send,
+    /// The start of an MPI operation that writes its buffer.
+    Receive,
 }
 
 /// The context in which a thread made an access.
@@ -268,7 +277,7 @@ pub struct RawBlock {
     pub freed: Option<RawOrigin>,
 }
 
-/// The thread and stack that allocated or freed a block.
+/// The thread and stack that allocated or freed a block, or completed an MPI operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RawOrigin {
     /// The thread, or [`NO_THREAD`].

@@ -170,6 +170,8 @@ pub struct Race {
     pub count: u64,
     /// Both accesses, in the order of the replay.
     pub accesses: [Access; 2],
+    /// For a pending buffer: the call that has completed its operation later, if one has.
+    pub completion: Option<Origin>,
     /// Whether both accesses are plain writes, in this race or in one that was merged into it.
     pub has_two_writes: bool,
     /// For a variable of an OpenMP region: the other source lines at which it races, with their files.
@@ -304,7 +306,7 @@ pub struct Block {
     pub freed: Option<Origin>,
 }
 
-/// The thread and stack that allocated or freed a block.
+/// The thread and stack that allocated or freed a block, or completed an MPI operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
     /// The thread, if it is known.

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 
 /// The SARIF rules: one for each kind of race.
-const RULES: [RaceKind; 5] = RaceKind::ALL;
+const RULES: [RaceKind; 6] = RaceKind::ALL;
 
 /// A SARIF log with one run of relive.
 pub fn log(rules: &[Value], invocation: &Value, results: &[Value], places: &Locations) -> String {
@@ -121,11 +121,13 @@ impl Report {
         })
     }
 
-    /// The related locations: the second access, and the allocation and release of a heap block.
+    /// The related locations: the second access, the completion of an MPI operation, and the allocation and release of a heap block.
     fn related(&self, race: &Race, second: &Access, places: &Locations) -> Vec<Value> {
         let mut related = Vec::new();
         related
             .extend(user_frame(&second.stack).map(|frame| places.location(frame, Some(self.describe_access(second)))));
+        let completion = race.completion.as_ref().and_then(|call| user_frame(&call.stack));
+        related.extend(completion.map(|frame| places.location(frame, Some("the operation is completed".to_owned()))));
         if let Object::Heap(block) = &race.object {
             let allocated = user_frame(&block.allocated.stack).map(|frame| (frame, "the block is allocated"));
             let freed =
@@ -185,6 +187,7 @@ fn rule(kind: RaceKind) -> Value {
         RaceKind::UseAfterFree => ("UseAfterFree", "A block is used after it was freed."),
         RaceKind::ForeignUnlock => ("ForeignUnlock", "A thread unlocks a mutex that another thread holds."),
         RaceKind::DestroyedLocked => ("DestroyedLocked", "A mutex is destroyed while it is locked."),
+        RaceKind::PendingBuffer => ("PendingBuffer", "The buffer of an incomplete MPI operation is accessed."),
     };
     let (full, help) = match kind {
         RaceKind::Data => (
@@ -208,6 +211,10 @@ fn rule(kind: RaceKind) -> Value {
         RaceKind::DestroyedLocked => (
             "The behaviour is undefined, and the holder may still unlock the mutex or use what it protects.",
             "Unlock the mutex first, and destroy it only when no other thread can use it.",
+        ),
+        RaceKind::PendingBuffer => (
+            "The MPI library may read or write the buffer at any moment until the operation is complete.",
+            "Complete the operation first, for example with MPI_Wait, or use another buffer.",
         ),
     };
     json!({

@@ -73,7 +73,7 @@ impl Report {
         let is_counted = |race: &&Race| race.suppressed.is_none() && race.certainty != Certainty::PossibleAtomic;
         let what = match self.races.iter().filter(is_counted).map(|race| race.kind).max() {
             None | Some(RaceKind::Data) => "data race",
-            Some(RaceKind::Free | RaceKind::UseAfterFree) => "race",
+            Some(RaceKind::Free | RaceKind::UseAfterFree | RaceKind::PendingBuffer) => "race",
             Some(RaceKind::ForeignUnlock | RaceKind::DestroyedLocked) => "error",
         };
         let certainty = match (counts.certain, counts.after_first) {

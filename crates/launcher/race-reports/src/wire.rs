@@ -23,7 +23,7 @@
 //! | 7 | `LOCK` | address, shared (0 or 1); optionally a `STACK`: where it was taken | `ACCESS` |
 //! | 8 | `SYNC` | side (0 before the access, 1 after it), event, object; then a `TEXT`: the operation | `ACCESS` |
 //! | 9 | `BLOCK` | start, size; optionally an `ORIGIN` for its allocation, then one for its release | `RACE`, anywhere in it |
-//! | 10 | `ORIGIN` | thread; optionally a `STACK` | `BLOCK` |
+//! | 10 | `ORIGIN` | thread; optionally a `STACK` | `BLOCK`, `COMPLETION` |
 //! | 11 | `STACK` | addresses, innermost first | `THREAD`, `ACCESS`, `LOCK`, `ORIGIN` |
 //! | 12 | `SLOTS` | for each frame, the stack slot of its return address (the next address in the `STACK`); at most one for each frame | the same, after its `STACK` |
 //! | 13 | `TEXT` | length, then the bytes as in `BUILD_ID`; invalid UTF-8 is replaced | `MODULE`, `THREAD`, `SYNC`, `UNOBSERVED`, `DIVERGED` |
@@ -35,11 +35,12 @@
 //! | 19 | `MORE` | number of an earlier `RACE`, from 0; a cache line (address / 64); the mask of its bytes on which the same two instructions race | |
 //! | 20 | `SYNCHRONISES` | the address of an instruction that has created an edge through a synchronisation variable | |
 //! | 21 | `HARMLESS` | a cache line; the mask of its bytes that an access without effect has touched | |
+//! | 22 | `COMPLETION` | number of an earlier `RACE` on a pending buffer; then an `ORIGIN`: the call that completes the buffer | |
 //!
-//! Race kinds: 0 data, 1 with free, 2 use after free, 3 foreign unlock, 4 destroyed while locked. Certainty: 0 certain,
-//! 1 after the first, 2 possible atomic. Access kinds: 0 read, 1 write, 2 atomic read, 3 atomic write, 4 free, 5 use of a
-//! synchronisation object, 6 lock, 7 unlock, 8 destroy. Setting: 0 ordinary, 1 constructor, 2 exit, 256 + n the handler
-//! of signal n.
+//! Race kinds: 0 data, 1 with free, 2 use after free, 3 foreign unlock, 4 destroyed while locked, 5 pending buffer.
+//! Certainty: 0 certain, 1 after the first, 2 possible atomic. Access kinds: 0 read, 1 write, 2 atomic read, 3 atomic
+//! write, 4 free, 5 use of a synchronisation object, 6 lock, 7 unlock, 8 destroy, 9 send, 10 receive. Setting: 0
+//! ordinary, 1 constructor, 2 exit, 256 + n the handler of signal n.
 //!
 //! A writer that can't unwind writes `SNAPSHOT`s. One that knows only code mappings writes those as `MODULE`s, possibly
 //! repeated, with the start address minus the file offset as the bias. [`crate::locate`] turns them into stacks and
@@ -103,6 +104,7 @@ pub mod tag {
         MORE, Some(3);
         SYNCHRONISES, Some(1);
         HARMLESS, Some(2);
+        COMPLETION, Some(1);
     }
 }
 

@@ -47,6 +47,8 @@ pub enum Kind {
     ForeignUnlock,
     /// A lock, and the destruction of that mutex before its unlock. The history does not find this.
     DestroyedLocked,
+    /// The start of an MPI operation, and an access to its buffer before its completion. The history does not find this.
+    PendingBuffer,
 }
 
 impl Kind {

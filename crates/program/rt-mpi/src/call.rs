@@ -10,7 +10,7 @@ use super::{
     request_calls, role, send, turn_slot, windows,
 };
 use crate::windows::Moment;
-use crate::{files, gaps, late_receive, pending, regions, steps};
+use crate::{files, gaps, late_receive, pending, pending_buffers, regions, steps};
 use alloc::vec::Vec;
 use core::cell::Cell;
 use core::ffi::CStr;
@@ -108,6 +108,7 @@ pub(super) unsafe fn intercept(target: &'static Target, entered: &Entered) -> us
         }
         logged::sizes::exchange(call);
         let logged = logged::begin(call);
+        let requests = pending_buffers::before(call);
         if target.packs {
             steps::begin(call);
         }
@@ -118,6 +119,9 @@ pub(super) unsafe fn intercept(target: &'static Target, entered: &Entered) -> us
                 steps::note_thread_level(call);
             }
             regions::exchange(call);
+        }
+        if let Some(requests) = requests {
+            pending_buffers::after(call, &requests, result);
         }
         if let Some(logged) = logged {
             logged.end(call, result);
@@ -222,6 +226,7 @@ impl<'a> Call<'a> {
         // SAFETY: the arguments are valid for the function, which is of this class.
         let error = unsafe {
             match self.target.class() {
+                Class::Local if self.target.queries_window => windows::query(self),
                 Class::Local | Class::AllocateMemory | Class::FreeMemory => return self.real_word(),
                 Class::Time => return lifecycle::time(self),
                 Class::Blocking => self.real(),

@@ -219,7 +219,9 @@ unsafe fn restore_result(call: &mut Call<'_>) -> usize {
     let mut rest = &together[..];
     for &[address @ .., a, b, c, d] in ranges {
         let (address, bytes) = (usize::from_le_bytes(address), u32::from_le_bytes([a, b, c, d]) as usize);
-        if matches!(call.target.class(), Class::Window(Window::Allocate | Window::AllocateShared)) {
+        if matches!(call.target.class(), Class::Window(Window::Allocate | Window::AllocateShared))
+            || call.target.queries_window
+        {
             windows::map(address..address + bytes);
         }
         Action::Writes(address, bytes).report();

@@ -13,7 +13,7 @@ use super::target::Target;
 use super::{
     Role, call, callbacks, divergence, guide, holds_order, instructions, is_hybrid_format, openmp, role, values,
 };
-use crate::{plug_ins, processors};
+use crate::{internals, plug_ins, processors};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -243,6 +243,9 @@ pub(super) fn modules_changed() {
         let destructors = [module.destructors(), &[boundary::before_destructors as *const () as usize]].concat();
         // SAFETY: its own destructors, and a function that takes no argument.
         unsafe { module.set_destructors(destructors.leak()) };
+    }
+    if !is_opaque && role().is_contained() && !control::quirks().enters_mpi_library {
+        fresh.iter().filter(|module| is_of_program(module)).for_each(|module| internals::guard(module, &all));
     }
     let mut wrappers = BTreeMap::new();
     if !is_opaque && values::applies() && is_hybrid_format() {

@@ -62,7 +62,8 @@ pub(super) unsafe fn begin(call: &Call<'_>) -> Option<Logged> {
     }
     // SAFETY: guaranteed by the caller.
     unsafe {
-        let mut logged = Logged { stamp: event_log::stopwatch(thread).pause(), before: (0, 0), awaited: awaited(call) };
+        let mut logged =
+            Logged { stamp: event_log::stopwatch(thread).pause(), before: (0, 0), awaited: requests_of(call) };
         if may_block(call) {
             logged.describe(call);
         }
@@ -73,10 +74,14 @@ pub(super) unsafe fn begin(call: &Call<'_>) -> Option<Logged> {
     }
 }
 
-unsafe fn awaited(call: &Call<'_>) -> Vec<usize> {
+/// The requests that the call starts, completes or frees.
+///
+/// # Safety
+/// The arguments must be valid for the function.
+pub(super) unsafe fn requests_of(call: &Call<'_>) -> Vec<usize> {
     let (count, array) = match call.target.class() {
         Class::Complete(Scope::One, Completion::Query) => return alloc::vec![call.handle(0)],
-        Class::Complete(Scope::One, _) | Class::Start => (1, call.word(0)),
+        Class::Complete(Scope::One, _) | Class::Start | Class::FreeRequest => (1, call.word(0)),
         Class::Complete(..) | Class::StartAll => (call.int(0), call.word(1)),
         _ => (0, 0),
     };
@@ -107,7 +112,9 @@ impl Logged {
                 self.describe(call);
             }
             if has_succeeded {
-                self.describe_completions(call);
+                for index in completed(call, self.awaited.len()) {
+                    note(Op::MpiComplete, 0, 0, index as u64);
+                }
                 if !call.target.regroups && !call.description.is_empty() {
                     let object = call.first_step.get();
                     append_note(
@@ -182,21 +189,20 @@ impl Logged {
             }
         }
     }
+}
 
-    unsafe fn describe_completions(&self, call: &Call<'_>) {
-        let Class::Complete(scope, _) = call.target.class() else { return };
-        let complete = |index: i32| _ = u64::try_from(index).map(|index| note(Op::MpiComplete, 0, 0, index));
-        // SAFETY: the call has written its index, or its count and that many indices.
-        unsafe {
-            match scope {
-                Scope::One | Scope::All => (0..self.awaited.len() as i32).for_each(complete),
-                Scope::Any => complete(*call.pointer::<i32>(2)),
-                Scope::Some => {
-                    let count = (*call.pointer::<i32>(2)).max(0) as usize;
-                    (0..count).for_each(|number| complete(*call.pointer::<i32>(3).add(number)));
-                }
-            }
-        }
+/// The indices of the requests that a call has completed, out of the `given` ones.
+///
+/// # Safety
+/// The call must have succeeded, and must be no test that has failed.
+pub(super) unsafe fn completed(call: &Call<'_>, given: usize) -> Vec<usize> {
+    let Class::Complete(scope, _) = call.target.class() else { return Vec::new() };
+    // SAFETY: the call has written its index, or its count and that many indices.
+    let index = |at, number| usize::try_from(unsafe { *call.pointer::<i32>(at).add(number) }).ok();
+    match scope {
+        Scope::One | Scope::All => (0..given).collect(),
+        Scope::Any => index(2, 0).into_iter().collect(),
+        Scope::Some => (0..index(2, 0).unwrap_or(0)).filter_map(|number| index(3, number)).collect(),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Stores in a self-contained trace what only the library knows about a call: where its buffers lie
 //! ([`relive_eventlog::regions`]), or the members of its new communicator. A replay passes that to the event log, from
-//! which the launcher finds the byte of the sender that became a byte of the receiver.
+//! which the launcher finds the byte of the sender that became a byte of the receiver. The race detector
+//! gets the [`pending_buffers`](crate::pending_buffers) from it.
 
 use crate::buffers::{self, Span};
 use crate::call::Call;
@@ -10,7 +11,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::sync::atomic::{AtomicU64, Ordering};
 use relive_eventlog::regions::{BYTES, Item, Peers, Region};
-use relive_mpi_table::{Argument, Class};
+use relive_mpi_table::{Amount, Argument, Class, Output};
 use relive_rt::state::control;
 
 /// The datatypes that one thread has defined in the trace since the program last freed one.
@@ -32,7 +33,7 @@ pub(super) unsafe fn exchange(call: &mut Call<'_>) {
     }
     let target = call.target;
     let receives = matches!(target.class(), Class::Receive(_) | Class::MatchedReceive(_));
-    if !(target.regroups || target.packs || receives || target.sent.is_some()) {
+    if !(target.regroups || target.packs || receives || target.sent.is_some() || leaves_pending(call)) {
         return;
     }
     if role().stores() {
@@ -40,6 +41,17 @@ pub(super) unsafe fn exchange(call: &mut Call<'_>) {
         call.description = unsafe { if target.regroups { logged::new_members(call) } else { describe(call) } };
     }
     contained::exchange(&mut call.description);
+}
+
+/// Whether the call may return while the library has its buffers. A partitioned receive does not count, because the
+/// program may read each part as it arrives.
+fn leaves_pending(call: &Call<'_>) -> bool {
+    let target = call.target;
+    let is_filled =
+        |output: &Output| matches!(output, Output::Buffer(it) if !matches!(it.amount, Amount::Partitions(..)));
+    let has_buffer = || target.sent.is_some() || target.entry.function.outputs.iter().any(is_filled);
+    (target.access.is_some() || matches!(target.class(), Class::Request { .. }) && has_buffer())
+        && !control::quirks().describes_fewer_buffers
 }
 
 struct Description<'a> {
@@ -67,12 +79,18 @@ unsafe fn describe(call: &Call<'_>) -> Vec<u8> {
                     all.add(false, &Span::of(call, address, count, datatype));
                 }
             }
-            _ => {
-                if let Some((sent, received)) = call.target.sent.zip(call.target.entry.function.collective_buffer()) {
+            _ if call.target.access.is_some_and(|(_, target)| !has_peer(target)) => {}
+            _ if leaves_pending(call) || call.target.entry.function.collective_buffer().is_some() => {
+                if let Some(sent) = call.target.sent {
                     buffers::each_span(call, &sent, &mut |span| all.add(true, &span));
-                    buffers::each_span(call, &received, &mut |span| all.add(false, &span));
+                }
+                for output in call.target.entry.function.outputs {
+                    if let Output::Buffer(received) = output {
+                        buffers::each_span(call, received, &mut |span| all.add(false, &span));
+                    }
                 }
             }
+            _ => {}
         }
     }
     all.bytes

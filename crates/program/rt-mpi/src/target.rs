@@ -28,6 +28,10 @@ pub(super) struct Target {
     pub(super) sent: Option<Buffer>,
     /// Its buffers, if it is a collective operation whose payloads can be left out.
     pub(super) collective: Option<Collective>,
+    /// For a one-sided access, the arguments with the window and the target.
+    pub(super) access: Option<(Argument, Argument)>,
+    /// It is `MPI_Win_shared_query`.
+    pub(super) queries_window: bool,
     /// It is `MPI_File_open`.
     pub(super) opens_file: bool,
     /// It frees a communicator.
@@ -55,6 +59,12 @@ impl Target {
             flag: Self::flag_of(class),
             sent: entry.function.sent(),
             collective: Collective::of(entry.function),
+            access: match (class, entry.function.name) {
+                (Class::Window(Window::Access { window, target }), _) => Some((window, target)),
+                (Class::Request { request, .. }, "Rput" | "Raccumulate") => Some((request - 1, 3)),
+                _ => None,
+            },
+            queries_window: entry.function.name == "Win_shared_query",
             opens_file: entry.function.name == "File_open",
             frees_members: matches!(entry.function.name, "Comm_free" | "Comm_disconnect"),
         }

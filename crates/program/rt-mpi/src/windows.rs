@@ -5,7 +5,8 @@
 //! those calls. It also compares before each call, or it would miss a write that restores what the program has changed.
 //!
 //! Libraries such as Global Arrays flush after each small access. MPI does not let a flush synchronise a rank's own
-//! window, so a flush compares large windows only if it completes the fetch of a flag or a counter.
+//! window, so a flush compares large windows only if it completes the fetch of a flag or a counter. A flush
+//! that has nothing to complete can only be a poll for the accesses of other ranks, and compares its own window.
 
 use super::buffers::{self, Span};
 use super::call::{self, Call};
@@ -36,6 +37,8 @@ struct Exposed {
     copy: Vec<u8>,
     /// `MPI_Win_free` frees it.
     is_of_library: bool,
+    /// This rank has begun an access through the window since its last flush of it.
+    has_access: bool,
 }
 
 /// An access whose result has not been stored yet.
@@ -107,8 +110,26 @@ unsafe fn expose(call: &mut Call<'_>, window: usize, address: usize, bytes: usiz
     // SAFETY: the library has accepted this memory.
     let copy = unsafe { core::slice::from_raw_parts(address as *const u8, bytes) }.to_vec();
     call.changes.push((address, copy.clone()));
-    let is_of_library = matches!(call.target.class(), Class::Window(Window::Allocate | Window::AllocateShared));
-    EXPOSED.lock().push(Exposed { window, address, copy, is_of_library });
+    let is_of_library = !matches!(call.target.class(), Class::Window(Window::Create | Window::Attach));
+    EXPOSED.lock().push(Exposed { window, address, copy, is_of_library, has_access: false });
+}
+
+/// `MPI_Win_shared_query`, with which some libraries show another rank's part of any window that they have allocated.
+///
+/// # Safety
+/// The arguments must be valid for the function.
+pub(super) unsafe fn query(call: &mut Call<'_>) -> i32 {
+    // SAFETY: guaranteed by the caller. A call that has succeeded has written the size and the address.
+    unsafe {
+        let error = call.real();
+        if error == 0 && role().stores() {
+            let (window, bytes, address) = (call.handle(0), *call.pointer(2), *call.pointer(4));
+            if !EXPOSED.lock().iter().any(|it| (it.window, it.address) == (window, address)) {
+                expose(call, window, address, bytes);
+            }
+        }
+        error
+    }
 }
 
 /// In a shared window the program can read the parts of all ranks.
@@ -202,7 +223,10 @@ pub(super) fn compare(call: &mut Call<'_>, moment: Moment) {
     }
     let name = call.target.entry.function.name;
     match call.target.class() {
-        Class::Window(Window::Access { .. } | Window::GetAttribute) => return,
+        Class::Window(Window::Access { window, .. }) => {
+            return EXPOSED.lock().iter_mut().for_each(|it| it.has_access |= it.window == call.handle(window));
+        }
+        Class::Window(Window::GetAttribute) => return,
         // The program may have freed the memory of a window that it has not freed.
         Class::Finalize if name == "Finalize" => EXPOSED.lock().clear(),
         Class::Window(Window::Complete { window, target }) if name.starts_with("Win_flush") => {
@@ -211,9 +235,15 @@ pub(super) fn compare(call: &mut Call<'_>, moment: Moment) {
                 call.fetches_flag =
                     FETCHES.lock().iter().any(|it| it.is_completed_by(window, target) && it.is_of_flag());
             }
-            let fetches_flag = call.fetches_flag;
-            let is_compared = |it: &Exposed| fetches_flag || it.window == window && it.copy.len() <= SMALL_WINDOW_BYTES;
-            return EXPOSED.lock().iter_mut().filter(|it| is_compared(it)).for_each(|it| it.compare(&mut call.changes));
+            for exposed in &mut *EXPOSED.lock() {
+                let is_flushed = exposed.window == window;
+                if call.fetches_flag || is_flushed && (!exposed.has_access || exposed.copy.len() <= SMALL_WINDOW_BYTES)
+                {
+                    exposed.compare(&mut call.changes);
+                }
+                exposed.has_access &= !is_flushed || moment == Moment::Before;
+            }
+            return;
         }
         _ => {}
     }

@@ -25,6 +25,7 @@ use atomic_edges::AtomicEdges;
 pub(super) use atomic_edges::OrderedAccess;
 use core::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use mixed::Mixed;
+use pending_buffers::PendingBuffers;
 use relive_accesses::{Later, LineMetadata};
 use relive_happens_before::{Clock, Clocks, History, Touch};
 use relive_order::Kind;
@@ -47,6 +48,7 @@ mod low_water;
 mod memory_events;
 mod mixed;
 pub(crate) mod mutexes;
+mod pending_buffers;
 mod repeated_releases;
 mod results;
 mod stuck_spin;
@@ -84,6 +86,7 @@ pub(super) struct Detector {
     suspects: Option<Suspects>,
     periods: Periods,
     openmp: Constructs,
+    pending: PendingBuffers,
     /// True if the pass takes none of the shortcuts that fail if a thread switches between OpenMP's tasks.
     expects_openmp: bool,
 }
@@ -157,6 +160,7 @@ impl Detector {
             suspects: (pass == Pass::Detect && !expects_openmp).then(Suspects::load).flatten(),
             periods: Periods::load(threads),
             openmp: Constructs::new(threads, expects_openmp),
+            pending: PendingBuffers::default(),
             expects_openmp,
         });
         if !expects_openmp {
@@ -239,6 +243,11 @@ impl Detector {
             DetectorEvent::Reset(range) => self.remapped(me, range),
             DetectorEvent::Allocated { block, asked } => self.allocated(me, block, *asked),
             DetectorEvent::Freed(range) => self.free(me, range),
+            DetectorEvent::PassesBuffer { ranges, is_written } => self.pass_buffer(me, ranges, *is_written),
+            DetectorEvent::PostsBuffer { number, ranges, is_written } => {
+                self.post_buffer(me, *number, ranges, *is_written);
+            }
+            DetectorEvent::CompletesBuffer(number) => self.complete_buffer(me, *number),
             DetectorEvent::LeavesAllocator => self.submit(me),
             DetectorEvent::Named { thread, name } => thread_names::set(*thread, *name),
             DetectorEvent::OrderedAccess(instruction) => self.ordered_access(me, instruction),
@@ -405,6 +414,7 @@ impl Detector {
         self.periods.fork(me);
         self.quiescence.fork();
         self.openmp.fork();
+        self.pending.fork();
         self.process_exit.fork();
         self.report_image(word::BEGUN);
         self.report_shared_files();
@@ -466,6 +476,9 @@ impl Detector {
             || !single_threaded::has_one_thread()
             || shared_mappings::is_process_shared(access.range.start as usize);
         let is_checked = !self.openmp.is_inside(me);
+        if is_checked {
+            self.identify_pending(me, access);
+        }
         if counts && is_checked {
             self.touched_range(me, &access.range);
             let segment = || self.clocks.current(me).epoch();

@@ -38,6 +38,7 @@ mod library_internal;
 mod locks;
 mod mixed;
 mod ordered_accesses;
+mod pending_buffers;
 mod progress;
 mod recent_stacks;
 mod report_limit;
@@ -92,6 +93,7 @@ pub(super) struct IdentifyPass {
     are_modules_known: bool,
     threads: BTreeMap<u32, ThreadInfo>,
     blocks: Blocks,
+    posted: BTreeMap<u64, pending_buffers::Posted>,
     chunks: chunks::ChunkConflicts,
     saturated: Saturation,
     counts: AccessCounts,
@@ -185,6 +187,7 @@ impl IdentifyPass {
             are_modules_known: false,
             threads: BTreeMap::new(),
             blocks: Blocks::default(),
+            posted: BTreeMap::new(),
             chunks: chunks::ChunkConflicts::default(),
             saturated: Saturation::default(),
             counts: AccessCounts::default(),

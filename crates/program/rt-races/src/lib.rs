@@ -118,6 +118,12 @@ enum DetectorEvent<'a> {
     Allocated { block: Range<u64>, asked: u64 },
     /// A heap block is about to be freed.
     Freed(Range<u64>),
+    /// An MPI call reads or writes these bytes.
+    PassesBuffer { ranges: &'a [Range<u64>], is_written: bool },
+    /// The MPI library keeps these bytes until the buffer with this number is completed.
+    PostsBuffer { number: u64, ranges: &'a [Range<u64>], is_written: bool },
+    /// The buffer with this number is the program's again.
+    CompletesBuffer(u64),
     /// The thread is about to leave glibc's allocator.
     LeavesAllocator,
     /// The program has named a thread.

@@ -54,6 +54,11 @@ impl Observer for RaceDetector {
                 DetectorEvent::Allocated { block: range(start, bytes), asked: asked as u64 }
             }
             Action::Frees(start, bytes) => DetectorEvent::Freed(range(start, bytes)),
+            Action::PassesBuffer(ranges, is_written) => DetectorEvent::PassesBuffer { ranges, is_written },
+            Action::PostsBuffer(number, ranges, is_written) => {
+                DetectorEvent::PostsBuffer { number, ranges, is_written }
+            }
+            Action::CompletesBuffer(number) => DetectorEvent::CompletesBuffer(number),
             Action::LeavesAllocator if is_in_allocator() => DetectorEvent::LeavesAllocator,
             Action::Reads(start, bytes @ 1..) if !has_one_thread() => {
                 DetectorEvent::SyscallAccess { written: false, range: range(start, bytes) }

@@ -12,7 +12,8 @@
 //! paid once. Otherwise the view is switched only if the previous phase took longer than a few switches. A program that
 //! joins each thread before creating the next does too little in between.
 //!
-//! There are no such phases once the process shares memory with other processes, which may be waiting for its stores.
+//! There are no such phases once the process shares memory with other processes, which may be waiting for its stores,
+//! or once it has had a pending MPI buffer.
 //!
 //! Switching does not affect the findings. The only thread's accesses are ignored in both views; otherwise a use after
 //! free would be reported in one run and not in the next.
@@ -41,8 +42,8 @@ const NEVER: u64 = u64::MAX;
 static SWITCH_COST_NS: AtomicU64 = AtomicU64::new(0);
 /// True if the last phase was long enough to pay for two view switches.
 static WORTH_SWITCHING: AtomicBool = AtomicBool::new(true);
-/// True if the process shares memory with other processes.
-static SHARES_MEMORY: AtomicBool = AtomicBool::new(false);
+/// True once [`always_instrument`] has been called.
+static IS_ALWAYS_INSTRUMENTED: AtomicBool = AtomicBool::new(false);
 /// The cost of a phase in view switches: one at each end, and as much again until all blocks are relinked.
 const SWITCHES_PER_PHASE: u64 = 4;
 /// A lower bound on the slowdown that instrumentation causes.
@@ -92,9 +93,9 @@ fn cpu_time_ns() -> u64 {
     procfs::cpu_time_ns(syscall::gettid())
 }
 
-/// Instruments the only thread's accesses from now on, because memory is shared with other processes.
+/// Instruments the only thread's accesses from now on, because other processes or the MPI library share its memory.
 pub(super) fn always_instrument() {
-    if !SHARES_MEMORY.swap(true, Ordering::Relaxed) && is_uninstrumented() {
+    if !IS_ALWAYS_INSTRUMENTED.swap(true, Ordering::Relaxed) && is_uninstrumented() {
         PHASE_START_NS.store(cpu_time_ns(), Ordering::Relaxed);
         UNINSTRUMENTED.store(false, Ordering::Relaxed);
         switch_view();
@@ -121,13 +122,13 @@ fn all_are_created() -> bool {
 
 /// Begins a single-threaded phase: the calling thread is the only one left and happens after all the others.
 pub(super) fn begins() {
-    let shares_memory = SHARES_MEMORY.load(Ordering::Relaxed);
+    let is_always = IS_ALWAYS_INSTRUMENTED.load(Ordering::Relaxed);
     let others_follow = !all_are_created();
-    if others_follow || shares_memory {
+    if others_follow || is_always {
         PHASE_START_NS.store(cpu_time_ns(), Ordering::Relaxed);
     }
     let is_worth_it = WORTH_SWITCHING.load(Ordering::Relaxed);
-    if !shares_memory && (!others_follow || is_worth_it) && !UNINSTRUMENTED.swap(true, Ordering::Relaxed) {
+    if !is_always && (!others_follow || is_worth_it) && !UNINSTRUMENTED.swap(true, Ordering::Relaxed) {
         switch_view();
     }
 }

@@ -139,6 +139,10 @@ quirks! {
     gives_ranks_own_heap before 21,
     /// At the serial level, the frames of a signal's first arrival stay on the stack of the recording.
     keeps_frames_of_deferred_signals before 21,
+    /// One-sided calls and non-blocking file accesses have no description of their buffers.
+    describes_fewer_buffers before 21,
+    /// A call of an internal function of the MPI library that the table lacks is not refused.
+    enters_mpi_library before 21,
     /// A host lookup excludes the others also while it waits for a name server.
     holds_hosts_in_waits before 21,
     /// `perror` locks its stream before libc locks the list of streams.

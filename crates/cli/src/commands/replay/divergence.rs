@@ -42,14 +42,16 @@ pub(super) fn report(replayer: &Replayer, report: &Report, options: &ReplayArgs)
              before the launcher",
         );
     }
-    let may_race = report.remedy == Remedy::RecordSerial
-        && manifest.environment_recorded
-        && manifest.mpi.is_none()
-        && !options.allow_rebuilt;
+    let remedy = if manifest.mpi.is_some() { Remedy::Report } else { Remedy::RecordSerial };
+    let may_race = report.remedy == remedy && manifest.environment_recorded && !options.allow_rebuilt;
     let race = (may_race && !options.no_races && !options.gdb && options.serve.is_none())
         .then(|| detector::first_race(replayer, report, &detector::Settings::allowing(options.allow(), options.quiet)))
         .flatten();
     message::say(format_args!("likely cause: {}{}", race.as_ref().unwrap_or(&report.likely), report.timeouts));
+    if race.is_some() && manifest.mpi.is_some() {
+        let command = output::command([OsStr::new("relive"), OsStr::new("races"), replayer.folder().as_os_str()]);
+        return message::say(format_args!("to see all accesses to pending buffers: {command}"));
+    }
     if let Some(command) = races {
         message::say(format_args!("to find the data race at which this replay may have gone astray: {command}"));
     }

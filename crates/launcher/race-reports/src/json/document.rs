@@ -90,6 +90,8 @@ pub(super) struct RaceJson<'a> {
     /// Both accesses, in the order of the replay.
     #[schemars(length(equal = 2))]
     pub(super) accesses: Vec<AccessJson<'a>>,
+    /// For a pending buffer: the call that has completed its operation later, if one has.
+    pub(super) completion: Option<OriginJson<'a>>,
     /// The rule that hides it.
     pub(super) suppressed: Option<&'a str>,
     /// A rule that would hide it.
@@ -136,7 +138,7 @@ pub(super) struct DeclaredJson<'a> {
     pub(super) line: u64,
 }
 
-/// Who allocated or freed a block.
+/// Who allocated or freed a block, or completed an MPI operation.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Origin")]
 pub(super) struct OriginJson<'a> {

@@ -91,6 +91,7 @@ impl<'a> Namer<'a> {
             is_on_variable: raw.is_on_variable,
             has_two_writes: accesses.iter().all(|access| access.kind == AccessKind::Write),
             accesses,
+            completion: raw.completion.as_ref().map(|origin| self.origin(origin)),
             ..Race::default()
         }
     }
@@ -197,13 +198,16 @@ impl<'a> Namer<'a> {
         near.or_else(|| holders().find(|thread| creator(thread.number))).or_else(|| holders().next())
     }
 
+    fn origin(&self, raw: &RawOrigin) -> Origin {
+        Origin { thread: known(raw.thread), stack: self.calls(&raw.stack) }
+    }
+
     fn block(&self, raw: &RawBlock) -> Block {
-        let origin = |origin: &RawOrigin| Origin { thread: known(origin.thread), stack: self.calls(&origin.stack) };
         Block {
             start: raw.start,
             size: raw.size,
-            allocated: origin(&raw.allocated),
-            freed: raw.freed.as_ref().map(origin),
+            allocated: self.origin(&raw.allocated),
+            freed: raw.freed.as_ref().map(|freed| self.origin(freed)),
         }
     }
 

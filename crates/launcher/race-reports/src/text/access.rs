@@ -25,7 +25,7 @@ pub(super) fn write(page: &mut Page<'_>, report: &Report, race: &Race, access: &
         page.line(4, Paint::Source, &format!("{line} | {text}"))?;
     }
     stack(page, &access.stack)?;
-    if !race.kind.is_misuse() {
+    if !race.kind.is_misuse() && race.kind != RaceKind::PendingBuffer {
         let locks: Vec<String> = access.locks.iter().map(lock).collect();
         let holding = if locks.is_empty() { "no lock".to_owned() } else { locks.join("; ") };
         page.hanging(4, 6, Paint::Plain, &format!("holds {holding}"))?;
@@ -39,6 +39,7 @@ pub(super) fn write(page: &mut Page<'_>, report: &Report, race: &Race, access: &
 fn what(report: &Report, race: &Race, access: &Access) -> String {
     let size = match access.kind {
         AccessKind::Synchronise | AccessKind::Lock | AccessKind::Unlock | AccessKind::Destroy => " it".to_owned(),
+        AccessKind::Send | AccessKind::Receive => " it".to_owned(),
         _ if race.descriptor().is_some() => " it".to_owned(),
         _ if access.kind == AccessKind::Free || access.size == 0 => String::new(),
         _ => format!(" {}", plural(access.size, "byte")),
@@ -87,6 +88,7 @@ pub(super) fn write_order(page: &mut Page<'_>, report: &Report, race: &Race) -> 
     let title = match race.kind {
         RaceKind::UseAfterFree => "The block was already freed. Nearest synchronisation:".to_owned(),
         RaceKind::ForeignUnlock | RaceKind::DestroyedLocked => return Ok(()),
+        RaceKind::PendingBuffer => return page.hanging(2, 4, Paint::Plain, &completion(report, race)),
         RaceKind::Data | RaceKind::Free => format!("Why unordered: {}", reason(first, second)),
     };
     page.hanging(2, 4, Paint::Plain, &title)?;
@@ -101,6 +103,12 @@ pub(super) fn write_order(page: &mut Page<'_>, report: &Report, race: &Race) -> 
         page.hanging(4, 6, Paint::Plain, &format!("{who}: {before}, then it {does}{after}"))?;
     }
     Ok(())
+}
+
+fn completion(report: &Report, race: &Race) -> String {
+    let Some(call) = &race.completion else { return "The replay ends before the operation is complete.".to_owned() };
+    let who = call.thread.map_or_default(|number| format!(" by {}", thread(report, number)));
+    format!("The operation is completed only later,{who}{}.", calls(&call.stack))
 }
 
 fn reason(first: &Access, second: &Access) -> String {

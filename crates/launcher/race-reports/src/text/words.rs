@@ -33,6 +33,10 @@ pub fn headline(race: &Race) -> String {
         RaceKind::DestroyedLocked => {
             format!("locked mutex destroyed: {first_at} {does} {object}, {second_at} {then} it")
         }
+        RaceKind::PendingBuffer => {
+            let end = race.completion.as_ref().map_or_default(|call| format!(" at {}", location(&call.stack)));
+            format!("pending buffer: {first_at} {does} {object}, {second_at} {then} it before the completion{end}")
+        }
     }
 }
 
@@ -61,6 +65,8 @@ pub(crate) const fn verb(kind: AccessKind) -> &'static str {
         AccessKind::Lock => "locks",
         AccessKind::Unlock => "unlocks",
         AccessKind::Destroy => "destroys",
+        AccessKind::Send => "starts to send",
+        AccessKind::Receive => "starts to receive",
     }
 }
 
@@ -87,6 +93,7 @@ fn object(race: &Race) -> String {
 pub(super) fn certainty(race: &Race) -> String {
     let class = match race.certainty {
         Certainty::Certain if race.kind.is_misuse() => "certain: POSIX leaves the behaviour undefined",
+        Certainty::Certain if race.kind == RaceKind::PendingBuffer => "certain: MPI leaves the result undefined",
         Certainty::Certain => "certain: the recording has no race before it",
         Certainty::AfterFirst => "after the first race: it may be a consequence of that one",
         Certainty::PossibleAtomic => {

@@ -69,6 +69,12 @@ impl Record<'_> {
         meaning.ok_or_else(|| self.wrong(Problem::Value { what, value }))
     }
 
+    /// The race whose number is the record's first word.
+    fn earlier_race(self, report: &mut RawReport) -> Result<&mut RawRace, WireError> {
+        let race = usize::try_from(self.words[0]).ok().and_then(|number| report.races.get_mut(number));
+        self.value("the number of a race", self.words[0], race)
+    }
+
     fn thread(self, value: u64) -> Result<u32, WireError> {
         self.value("a thread", value, u32::try_from(value).ok())
     }
@@ -142,9 +148,11 @@ impl<'a> Reader<'a> {
             tag::RACE => report.races.push(self.race()?),
             tag::MORE => {
                 let more = self.expect(tag::MORE)?;
-                let race = usize::try_from(more.words[0]).ok().and_then(|number| report.races.get_mut(number));
-                let race = more.value("the number of a race", more.words[0], race)?;
-                *race.more.entry(more.words[1]).or_default() |= more.words[2];
+                *more.earlier_race(report)?.more.entry(more.words[1]).or_default() |= more.words[2];
+            }
+            tag::COMPLETION => {
+                let race = self.expect(tag::COMPLETION)?.earlier_race(report)?;
+                race.completion = self.origin()?;
             }
             tag::SYNCHRONISES => report.synchronising.push(self.expect(tag::SYNCHRONISES)?.words[0]),
             tag::HARMLESS => {
@@ -352,8 +360,8 @@ fn certainty(value: u64) -> Option<Certainty> {
 }
 
 fn access_kind(value: u64) -> Option<AccessKind> {
-    use AccessKind::{AtomicRead, AtomicWrite, Destroy, Free, Lock, Read, Synchronise, Unlock, Write};
-    [Read, Write, AtomicRead, AtomicWrite, Free, Synchronise, Lock, Unlock, Destroy]
+    use AccessKind::{AtomicRead, AtomicWrite, Destroy, Free, Lock, Read, Receive, Send, Synchronise, Unlock, Write};
+    [Read, Write, AtomicRead, AtomicWrite, Free, Synchronise, Lock, Unlock, Destroy, Send, Receive]
         .get(usize::try_from(value).ok()?)
         .copied()
 }

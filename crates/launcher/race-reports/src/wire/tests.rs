@@ -392,9 +392,9 @@ fn a_snapshot_has_its_registers_and_not_too_many_words() {
 #[test]
 fn each_tag_is_in_the_documented_table() {
     let table = include_str!("../wire.rs");
-    for tag in tag::HEADER..=tag::HARMLESS {
+    for tag in tag::HEADER..=tag::COMPLETION {
         let name = tag::name(tag).expect("tags have no gaps");
         assert!(table.contains(&format!("//! | {tag} | `{name}` |")), "{name}");
     }
-    assert_eq!(tag::name(tag::HARMLESS + 1), None);
+    assert_eq!(tag::name(tag::COMPLETION + 1), None);
 }

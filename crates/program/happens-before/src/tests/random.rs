@@ -45,7 +45,9 @@ pub(super) fn judge_pairs(events: &[Event], found: &Detect, oracle: &Oracle<'_>)
             Kind::Free => (Touch::Write, Touch::Free),
             Kind::Freed | Kind::UseAfterFree => (Touch::Free, Touch::Write),
             Kind::Frees | Kind::DoubleFree => (Touch::Free, Touch::Free),
-            Kind::ForeignUnlock | Kind::DestroyedLocked => panic!("the history reports no misuse of a mutex"),
+            Kind::ForeignUnlock | Kind::DestroyedLocked | Kind::PendingBuffer => {
+                panic!("the history reports no misuse")
+            }
         };
         let classes = [
             (race.write_write, [older, newer]),

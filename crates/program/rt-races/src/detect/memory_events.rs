@@ -68,6 +68,7 @@ impl Detector {
         if self.openmp.is_inside(me) {
             return;
         }
+        self.check_pending_call(me, Touch::Free, range);
         self.acquire_pending(me);
         let clock = self.clocks.current(me);
         if let Some((history, _)) = &self.history {

@@ -46,9 +46,12 @@ impl StickyState {
     /// If the recording orders memory accesses, sticky reads need the launcher's word that it replays. A stuck replay is
     /// searched for the threads' last reads, which must all be in the logs. They are also disabled for OpenMP, where the
     /// consecutive segments of a thread may be concurrent. A pass that follows atomics has none either: a sticky read
-    /// would hide a load, and most hand-overs would misspeculate.
+    /// would hide a load, and most hand-overs would misspeculate. In an MPI rank it would hide the read of a pending buffer.
     pub(super) fn new(pass: Pass, threads: u32, openmp: bool) -> Self {
-        let without = openmp || crate::atomics::get().is_some() || control::has_flag(flag::EACH_READ);
+        let without = openmp
+            || crate::atomics::get().is_some()
+            || control::has_flag(flag::EACH_READ)
+            || control::has_flag(flag::MPI);
         let enabled = pass == Pass::Detect
             && !without
             && control::control_block().stuck_thread == 0
@@ -173,6 +176,7 @@ impl Detector {
         let is_plain = crate::atomics::get().is_some()
             && self.suspects.is_none()
             && !self.mixed.is_used()
+            && !self.pending.is_used()
             && access_tool::touched_lines() <= PREFETCHED_LINES
             && !self.openmp.is_used()
             && !self.openmp.is_inside(clock.epoch().thread())
@@ -333,6 +337,7 @@ impl Detector {
         if self.mixed.is_used() && self.history.is_some() && !single_threaded::has_one_thread() {
             self.check_plain_loads(clock, lines);
         }
+        self.check_pending(lines);
         self.check_history(clock, lines, reads);
     }
 

@@ -74,6 +74,13 @@ pub(super) fn block(words: &mut Vec<u64>, start: u64, block: &Block) {
     }
 }
 
+/// Encodes the call that has completed the pending buffer of the race with this number.
+pub(super) fn completion(words: &mut Vec<u64>, race: u64, call: &Origin) {
+    record(words, tag::COMPLETION, &[race]);
+    record(words, tag::ORIGIN, &[u64::from(call.thread)]);
+    record(words, tag::SNAPSHOT, &call.stack);
+}
+
 /// Encodes a race with its two accesses.
 pub(super) fn race(words: &mut Vec<u64>, pair: &RacingPair, certain: bool, accesses: [&Record; 2]) {
     let kind = match pair.kind {
@@ -82,6 +89,7 @@ pub(super) fn race(words: &mut Vec<u64>, pair: &RacingPair, certain: bool, acces
         Kind::UseAfterFree | Kind::DoubleFree => 2,
         Kind::ForeignUnlock => 3,
         Kind::DestroyedLocked => 4,
+        Kind::PendingBuffer => 5,
     };
     let certainty = match (pair.perhaps_atomic, certain) {
         (true, _) => 2,
@@ -93,6 +101,7 @@ pub(super) fn race(words: &mut Vec<u64>, pair: &RacingPair, certain: bool, acces
     let kinds = match pair.kind {
         Kind::ForeignUnlock => [6, 7],
         Kind::DestroyedLocked => [6, 8],
+        Kind::PendingBuffer => [if accesses[0].touch == Touch::Read { 9 } else { 10 }, access_kind(accesses[1])],
         _ => accesses.map(access_kind),
     };
     for (access, kind) in accesses.into_iter().zip(kinds) {

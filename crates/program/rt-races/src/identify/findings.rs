@@ -37,7 +37,7 @@ impl IdentifyPass {
             self.flush(false);
             return extent == ReportExtent::Bytes;
         }
-        let is_misuse = matches!(race.kind, Kind::ForeignUnlock | Kind::DestroyedLocked);
+        let is_misuse = matches!(race.kind, Kind::ForeignUnlock | Kind::DestroyedLocked | Kind::PendingBuffer);
         let is_of_chunks = race.clocks[0].epoch() == race.clocks[1].epoch();
         let certain = is_misuse
             || if is_of_chunks {

@@ -97,6 +97,11 @@ impl ReportLimit {
         }
     }
 
+    /// The number that the next race will get.
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
     /// Returns the buffered words, if there are many or `all` is set.
     pub(super) fn take(&mut self, all: bool) -> Vec<u64> {
         let enough = all || self.waiting.len() >= BUFFERED_WORDS_MAX;

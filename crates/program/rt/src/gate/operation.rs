@@ -134,6 +134,12 @@ pub enum Action<'a> {
     Allocates(usize, usize, usize),
     /// It is about to free the heap block with this address and size.
     Frees(usize, usize),
+    /// It passes these bytes to an MPI call, which writes them if the flag is set, and otherwise reads them.
+    PassesBuffer(&'a [Range<u64>], bool),
+    /// That call has returned, and the library keeps the bytes as the pending buffer with this number.
+    PostsBuffer(u64, &'a [Range<u64>], bool),
+    /// Its MPI call has completed the operation of the buffer with this number, unless an earlier call has.
+    CompletesBuffer(u64),
     /// It is about to leave glibc's allocator.
     LeavesAllocator,
     /// The memory with this address and size now holds a new object, such as a stack or a mapping.

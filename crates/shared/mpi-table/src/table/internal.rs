@@ -22,4 +22,5 @@ pub(super) const ROWS: &[Function] = &[
     local("ompi_attr_get_fint", &[Int(2), Int(3)]),
     local("ompi_attr_set_aint", &[]),
     local("ompi_attr_set_fint", &[]),
+    local("ompi_datatype_match_size", &[]),
 ];

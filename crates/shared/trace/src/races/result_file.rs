@@ -53,4 +53,6 @@ pub mod tag {
     pub const SYNCHRONISES: u64 = 20;
     /// Bytes that a store has left as they were, or that a `cmov` has loaded and dropped.
     pub const HARMLESS: u64 = 21;
+    /// The MPI call that has completed the pending buffer of a race.
+    pub const COMPLETION: u64 = 22;
 }
