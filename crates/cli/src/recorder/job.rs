@@ -110,9 +110,9 @@ fn budget() -> Result<u64> {
 }
 
 /// Why the default trace of a rank cannot have its inputs.
-fn obstacle_to_inputs(program: &Program) -> Option<String> {
+fn obstacle_to_inputs(program: &Program, keeps_verdict: bool) -> Option<String> {
     let restriction = || restrictions::check_patching().err().map(|cause| cause.to_string());
-    let leak_check = || checks_leaks(&program.executable).then(|| LEAK_CHECK_OBSTACLE.to_owned());
+    let leak_check = || (keeps_verdict && checks_leaks(&program.executable)).then(|| LEAK_CHECK_OBSTACLE.to_owned());
     let limit = || TightLimit::current().map(|limit| limit.to_string());
     program
         .obstacle_to_environment(false)
@@ -137,7 +137,7 @@ fn options_of_rank(options: &RecordArgs, program: &Program, member: &Member) -> 
     if options.order_only {
         return Ok(order_trace);
     }
-    if let Some(why) = obstacle_to_inputs(program) {
+    if let Some(why) = obstacle_to_inputs(program, options.spare_disk || options.chaos.is_on) {
         if member.rank == 0 {
             message::say(format_args!("only the order is recorded, so a replay needs --run-again: {why}"));
         }

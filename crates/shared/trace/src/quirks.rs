@@ -143,6 +143,8 @@ quirks! {
     describes_fewer_buffers before 21,
     /// A call of an internal function of the MPI library that the table lacks is not refused.
     enters_mpi_library before 21,
+    /// The MPI library allocates from an allocator that replaces glibc's.
+    lends_allocator_to_mpi before 21,
     /// A host lookup excludes the others also while it waits for a name server.
     holds_hosts_in_waits before 21,
     /// `perror` locks its stream before libc locks the list of streams.

@@ -3,6 +3,7 @@
 //! The interceptors are not exported: a program whose environment is not recorded must keep libc's heap at full speed,
 //! and a program with its own allocator must keep that.
 
+pub(crate) mod foreign;
 mod glibc;
 pub(crate) mod loader;
 mod own;
@@ -21,7 +22,7 @@ use relive_trace::control::flag;
 /// # Safety
 /// Call once, at start-up, with the process's environment.
 pub(crate) unsafe fn take_over(environment: *const *const c_char) {
-    let libc = module::find(next_symbol(c"gnu_get_libc_version", None));
+    let libc = libc();
     let quirks = control::quirks();
     let is_old = quirks.uses_own_heap || quirks.gives_ranks_own_heap && control::has_flag(flag::MPI);
     if !is_old {
@@ -38,6 +39,10 @@ pub(crate) unsafe fn take_over(environment: *const *const c_char) {
         }
     }
     own::take_over(libc);
+}
+
+pub(crate) fn libc() -> Option<Module> {
+    module::find(next_symbol(c"gnu_get_libc_version", None))
 }
 
 /// Returns the address of libc's own definition of `name`, or 0. Other definitions precede libc's in the search order

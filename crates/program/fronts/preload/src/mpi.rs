@@ -38,6 +38,7 @@ fn keeping_libc_state(call: &mut dyn FnMut()) {
     look_up_all();
     load_unwinder();
     crate::heap::loader::separate();
+    crate::heap::foreign::separate();
     let before = environment::current();
     call();
     let mut changes = Vec::from(BUFFERING.each_ref().map(|mode| mode.swap(UNCHANGED, Ordering::Relaxed)));

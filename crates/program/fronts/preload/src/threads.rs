@@ -95,7 +95,9 @@ pub(crate) fn prepare(frame: &mut Frame, start: usize, attributes: Object, real:
     if opaque::is_on() {
         let mask = crate::mpi::prepare_thread(frame, start);
         signals::restore_afterwards(frame, mask);
-        return real.address();
+        // A sanitizer would number the thread, which a replay lacks.
+        let skips_wrapper = crate::mpi::is_absent_in_replay() && is_wrapper(real.address());
+        return if skips_wrapper { crate::heap::libc_symbol(crate::heap::libc(), real.name()) } else { real.address() };
     }
     preinit_before_threads();
     real::look_up_all();

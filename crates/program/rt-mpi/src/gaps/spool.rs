@@ -321,7 +321,8 @@ pub(super) unsafe fn receive(call: &Call<'_>, gap: &Gap) {
 #[cold]
 fn lacks_payload(call: &Call<'_>, sender: u32, has_ended: bool) -> ! {
     let why = if has_ended {
-        "the replay of that rank has ended without sending it: its trace is cut short, or it has diverged"
+        "the replay of that rank has ended without sending it: its trace is cut short, it has diverged, or it has \
+         written to the buffer of its pending send, which `relive races` shows"
     } else {
         "no rank can go on; a program that changes a buffer while it is being sent needs a recording with --messages"
     };

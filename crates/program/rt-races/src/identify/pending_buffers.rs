@@ -3,8 +3,8 @@
 use super::report_limit::RacingPair;
 use super::stacks::{RSP, Stack};
 use super::{IdentifyPass, Record, encode};
-use crate::Access;
 use crate::content::SavedValue;
+use crate::{Access, Content};
 use alloc::vec::Vec;
 use core::ops::Range;
 use relive_happens_before::{Clock, Kind, Touch, bytes_of};
@@ -59,7 +59,10 @@ impl IdentifyPass {
         let lines: Vec<_> = self.detail.watched_lines(part).collect();
         let Some(call) = self.posted.get(&number).filter(|_| !lines.is_empty()).map(Posted::record) else { return };
         self.has_stack(me, access.general[RSP]);
-        let second = self.record(me, clock, access);
+        // A replay has the received bytes only from the completion on, so it would show another value than the recording.
+        let is_read = matches!(access.touch, Touch::Read | Touch::PlainRead);
+        let read = Access { range: access.range.clone(), content: Content::Unknown, ..*access };
+        let second = self.record(me, clock, if is_read { &read } else { access });
         let first = self.next;
         self.next = self.next.wrapping_add(1);
         self.records.insert(first, call);

@@ -22,8 +22,9 @@ pub(crate) fn separate() {
     let modules = steering().loaded_modules();
     let named = |prefix: &[u8]| modules.iter().find(|module| module.name().starts_with(prefix));
     let (Some(libc), Some(loader)) = (named(b"libc.so"), named(b"ld-linux")) else { return };
-    // Another allocator could not free these blocks.
-    if modules.iter().find_map(|module| module.find(b"malloc")) != libc.find(b"malloc") {
+    let allocator = super::foreign::allocator(&modules).map_or(libc, |index| &modules[index]);
+    // Any other allocator could not free these blocks.
+    if modules.iter().find_map(|module| module.find(b"malloc")) != allocator.find(b"malloc") {
         return;
     }
     let replacements = [
@@ -33,7 +34,7 @@ pub(crate) fn separate() {
         ("free", fronts::free as _),
     ];
     for (name, new) in replacements {
-        if let Some(old) = modules[0].plt_address(name.as_bytes()).or_else(|| libc.find(name.as_bytes())) {
+        if let Some(old) = modules[0].plt_address(name.as_bytes()).or_else(|| allocator.find(name.as_bytes())) {
             // SAFETY: libc's functions lead to the same heaps, and each accepts the blocks of the other.
             unsafe {
                 if control::quirks().gives_ranks_own_heap {

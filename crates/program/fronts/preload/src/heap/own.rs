@@ -88,7 +88,7 @@ fn probe_mapped_overhead(usable_size: usize) {
 }
 
 /// The jump targets for libc's patched functions.
-mod fronts {
+pub(super) mod fronts {
     use relive_sys::front;
 
     front!(thread_cache malloc, super::malloc_fast, super::malloc);
@@ -177,8 +177,12 @@ pub(super) unsafe extern "C" fn realloc(pointer: *mut u8, size: usize) -> *mut u
     }
 }
 
-/// Returns the usable size of a block that libc allocated.
+/// Returns the usable size of a block that libc has allocated, or an allocator in its place.
 unsafe fn libc_usable_size(pointer: *const u8) -> usize {
+    // SAFETY: the block is live.
+    if let Some(bytes) = unsafe { super::foreign::usable_size(pointer) } {
+        return bytes;
+    }
     // SAFETY: each glibc block is preceded by its size field, which includes the header.
     let word = unsafe { pointer.cast::<usize>().sub(1).read() };
     let taken = if word & MAPPED == 0 { size_of::<usize>() } else { MAPPED_OVERHEAD.load(Ordering::Relaxed) };
