@@ -63,6 +63,44 @@ static void shared(void) {
     MPI_Win_free(&window);
 }
 
+/* Rank 0 only flushes while rank 1 writes into its large window. A file tells it when to look. */
+static void flushes(void) {
+    long *cells, value = getpid();
+    MPI_Win window;
+    MPI_Win_allocate(MIB, sizeof(long), MPI_INFO_NULL, WORLD, &cells, &window);
+    unlink("written");
+    MPI_Barrier(WORLD);
+    MPI_Win_lock_all(0, window);
+    if (rank == 1) {
+        while (access("locked", F_OK) != 0) {}
+        MPI_Put(&value, 1, MPI_LONG, 0, 0, 1, MPI_LONG, window);
+        MPI_Win_flush(0, window);
+        rename("locked", "written");
+    } else {
+        fclose(fopen("locked", "w"));
+        for (int found; access("written", F_OK) != 0;) MPI_Iprobe(1, 0, WORLD, &found, MPI_STATUS_IGNORE);
+        MPI_Win_flush_all(window);
+        printf("%ld\n", cells[0]);
+    }
+    MPI_Win_unlock_all(window);
+    MPI_Win_free(&window);
+}
+
+/* MPICH 5 shows the other rank's part of an ordinary window. The other libraries return an error. */
+static void query(void) {
+    int *own, *other, unit;
+    MPI_Aint bytes;
+    MPI_Win window;
+    MPI_Win_allocate(64, sizeof(int), MPI_INFO_NULL, WORLD, &own, &window);
+    MPI_Win_set_errhandler(window, MPI_ERRORS_RETURN);
+    MPI_Win_fence(0, window);
+    *own = getpid();
+    MPI_Win_fence(0, window);
+    int is_shown = MPI_Win_shared_query(window, 1, &bytes, &unit, &other) == MPI_SUCCESS && bytes > 0;
+    if (rank == 0) printf("%d\n", is_shown ? *other : 0);
+    MPI_Win_free(&window);
+}
+
 /* Rank 1 polls a flag in a large window through fetches, and then reads the data directly. */
 static void flag(void) {
     long *cells, value = getpid(), seen = 0, one = 1;
@@ -147,7 +185,8 @@ int main(int argc, char **argv) {
         const char *name;
         void (*run)(void);
     } jobs[] = {{"meminfo", meminfo}, {"stack", stack},   {"files", files},     {"shared", shared}, {"flag", flag},
-                {"stream", stream},   {"detour", detour}, {"refused", refused}, {"abort", aborts},  {"many", many}};
+                {"stream", stream},   {"detour", detour}, {"refused", refused}, {"abort", aborts},  {"many", many},
+                {"flushes", flushes}, {"query", query}};
     MPI_Init(&argc, &argv);
     MPI_Comm_rank(WORLD, &rank);
     MPI_Comm_size(WORLD, &size);

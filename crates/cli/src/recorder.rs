@@ -5,7 +5,7 @@ mod chaos;
 mod flight;
 pub(crate) mod job;
 mod learn;
-mod stackless;
+pub(crate) mod script;
 
 use crate::exit::{ExitWith, NOT_EXECUTABLE, with_exit_code};
 use crate::{embedded, message, missing, mpi, output};
@@ -34,7 +34,11 @@ pub(crate) fn record_to_folder(options: &RecordArgs) -> Result<(PathBuf, u8)> {
         Some(folder) => create_named(folder),
         None => Ok(TraceFolder::created(Store::from_environment()?.create(&options.program[0])?)),
     };
+    let earlier_jobs = options.output.as_deref().map_or_default(script::earlier_jobs);
     let (folder, recorded) = record_and_report(options, None, create)?;
+    if !options.quiet {
+        script::report_jobs(&folder, &earlier_jobs);
+    }
     Ok((folder, recorded.outcome.exit_status()))
 }
 
@@ -56,8 +60,11 @@ fn record_and_report(
     let program = find(&options.program).map_err(with_exit_code)?;
     let member = if options.level == args::Level::Syscall { None } else { mpi::singleton(&program) };
     let (folder, recorded) = record_into(options, &program, member.as_ref(), memory, create)?;
-    if !options.order_only && !options.quiet {
-        stackless::report(&recorded, &folder);
+    if !options.order_only && !options.quiet && recorded.may_lack_stack(&folder) {
+        message::say(
+            "no handler saw the fatal SIGSEGV, so a stack may have been full or invalid; recorded system calls need \
+             room there, so if the program does not crash natively, record it with --level syscall",
+        );
     }
     report(&recorded, &folder, options);
     if options.keep_last.is_some() && !options.quiet {
@@ -89,6 +96,8 @@ pub(crate) fn record_into(
     };
     let created = create()?;
     let folder = created.path.clone();
+    let has_jobs = syscall_level == SyscallLevel::UntranslatedFirst && !options.keep_failed && chaos.is_none();
+    let job_command = if has_jobs { script::job_command(options, &folder)? } else { Vec::new() };
     let once = |ordered_accesses: &OrderedAccesses| {
         let empty = Memory::default();
         let options_of_session = RecordOptions {
@@ -99,7 +108,7 @@ pub(crate) fn record_into(
             environment,
             is_order_only: options.order_only && !options.leaves_out_inputs,
             level,
-            stops_at_job: syscall_level == SyscallLevel::UntranslatedFirst && !options.keep_failed && chaos.is_none(),
+            job_command: &job_command,
             syscall_level,
             cpu: options.cpu,
             chaos: chaos.as_ref(),
@@ -310,15 +319,6 @@ pub(crate) fn create_named(folder: &Path) -> Result<TraceFolder> {
 fn start_failure(error: RecordError) -> anyhow::Error {
     match error {
         RecordError::Start { .. } => ExitWith { code: NOT_EXECUTABLE, message: error.to_string() }.into(),
-        RecordError::NestedJob(job) => {
-            let place = job
-                .place
-                .as_ref()
-                .map(|(script, line)| format!(" at {}:{line}", output::command([script.as_os_str()])));
-            let place = place.unwrap_or_default();
-            let command = output::command(job.command.iter().map(AsRef::as_ref));
-            anyhow!("{job}; run it without relive, and change its call{place} to: relive record -- {command}")
-        }
         error => error.into(),
     }
 }

@@ -6,7 +6,7 @@ mod library;
 
 use crate::detector::{self, RacesFormat, Settings};
 use crate::recorder::args::{Level, RecordArgs, Then};
-use crate::recorder::{job, record_to_folder};
+use crate::recorder::{job, record_to_folder, script};
 use anyhow::{Result, bail};
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
@@ -23,6 +23,9 @@ pub(super) fn run(options: &RecordArgs) -> Result<u8> {
         (None, _) | (_, Level::Syscall) => {}
         (Some(_), Level::Serial) => return run(&RecordArgs { level: Level::Syscall, ..options.clone() }),
         (Some(_), _) => bail!("record: --keep-last needs the syscall level; leave out --level"),
+    }
+    if let Some(trace) = &options.job_of {
+        return script::record_job(options, trace);
     }
     if options.chaos.is_for_hunt {
         return hunted::run(options);

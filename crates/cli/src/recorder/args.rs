@@ -54,6 +54,9 @@ pub(crate) struct RecordArgs {
     /// The job's name; the relive process that starts the MPI launcher passes it to the ranks
     #[arg(long, hide = true)]
     pub(crate) job: Option<String>,
+    /// The trace of the script that has started this MPI launcher
+    #[arg(long, hide = true)]
+    pub(crate) job_of: Option<PathBuf>,
     /// Let the threads of a process run in parallel; short for --level atomics
     ///
     /// By default they take turns, and any program replays. In parallel a program replays if it has no data races. It
@@ -177,6 +180,7 @@ impl RecordArgs {
             rank_trace: RankTrace::default(),
             leaves_out_inputs: false,
             job: None,
+            job_of: None,
             parallel: false,
             level: Level::Serial,
             cpu: None,

@@ -185,19 +185,21 @@ fn rank(options: &RecordArgs, member: &Member) -> Result<u8> {
 /// The command that records one rank into `folder`, up to the program.
 fn rank_command(options: &RecordArgs, folder: &Path, chaos: Option<&Chaos>) -> Result<Vec<OsString>> {
     let mut words = own_command("record")?;
+    words.extend(["--output".into(), folder.into(), "--job".into(), fresh_name().into()]);
+    if let Some(chaos) = chaos {
+        words.extend(["--chaos".into(), "--seed".into(), chaos.seed.to_string().into()]);
+        words.extend(chaos.plan.choices.iter().flat_map(|folder| ["--choices".into(), folder.into()]));
+    }
+    Ok([words, shared_options(options)?].concat())
+}
+
+/// The options that a job passes on to its ranks, and a script to its jobs, up to the program.
+pub(super) fn shared_options(options: &RecordArgs) -> Result<Vec<OsString>> {
+    let mut words = Vec::new();
     let mut add =
         |flag: &str, value: Option<&OsStr>| words.extend(std::iter::once(flag.into()).chain(value.map(Into::into)));
-    add("--output", Some(folder.as_os_str()));
-    add("--job", Some(fresh_name().as_ref()));
     for pattern in &options.redact_env {
         add("--redact-env", Some(OsStr::from_bytes(pattern.text())));
-    }
-    if let Some(chaos) = chaos {
-        add("--chaos", None);
-        add("--seed", Some(chaos.seed.to_string().as_ref()));
-        if let Some(folder) = &chaos.plan.choices {
-            add("--choices", Some(folder));
-        }
     }
     if let Some(level) = options.cpu {
         add("--cpu", Some(level.name().as_ref()));
@@ -216,6 +218,12 @@ fn rank_command(options: &RecordArgs, folder: &Path, chaos: Option<&Chaos>) -> R
     flags.into_iter().filter(|(is_given, _)| *is_given).for_each(|(_, flag)| add(flag, None));
     add("--", None);
     Ok(words)
+}
+
+pub(super) fn summary(trace: &JobTrace, seed: Option<u64>) -> String {
+    let failure = describe::first_failure(trace).map_or_default(|text| format!("; {text}"));
+    let seed = seed.map_or_default(|seed| format!(", seed {seed}"));
+    format!("{}{seed}{failure}", output::counted(trace.size().into(), "rank"))
 }
 
 /// Records the job into the folder that `create` makes for its program.
@@ -259,10 +267,8 @@ pub(crate) fn record_with_launcher(
     match JobTrace::open(&folder) {
         Ok(trace) => {
             if !options.quiet {
-                let ranks = output::counted(trace.size().into(), "rank");
-                let failure = describe::first_failure(&trace).map_or_default(|text| format!("; {text}"));
-                let seed = job.chaos.map_or(String::new(), |chaos| format!(", seed {}", chaos.seed));
-                message::say(format_args!("recorded to {} ({ranks}{seed}{failure})", folder.display()));
+                let summary = summary(&trace, job.chaos.map(|chaos| chaos.seed));
+                message::say(format_args!("recorded to {} ({summary})", folder.display()));
             }
             // MPI launchers differ in how they combine the exit statuses of the ranks.
             Ok(trace.exit_status())

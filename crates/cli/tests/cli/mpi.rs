@@ -14,6 +14,7 @@ mod hunting;
 mod hybrid;
 mod launching;
 mod outputs;
+mod pending_buffers;
 mod replays;
 mod single_rank;
 mod surroundings;

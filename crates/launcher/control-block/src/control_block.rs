@@ -21,6 +21,7 @@ use relive_trace::layout::FORMAT_VERSION;
 use relive_trace::saved_files::ENTRY_WORDS;
 use rustix::fs::{MemfdFlags, SealFlags};
 pub use snapshot::Snapshot;
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufWriter, Seek, SeekFrom, Write};
 use std::iter;
@@ -200,6 +201,18 @@ impl ControlBlock {
         Head { file: &self.file }.u32(offset_of!(Control, redaction.values_len), values.len() as u32)?;
         self.file.write_all_at(&bytes, offset_of!(Control, redacted) as u64)?;
         Head { file: &self.file }.u32(offset_of!(Control, redacted_len), bytes.len() as u32)
+    }
+
+    /// Stores [`Control::job_command`].
+    ///
+    /// # Errors
+    /// Any error from writing to the memfd; `InvalidInput` if the words do not fit.
+    pub fn set_job_command(&self, words: &[OsString]) -> io::Result<()> {
+        let bytes: Vec<u8> = words.iter().flat_map(|word| [word.as_encoded_bytes(), b"\0"].concat()).collect();
+        if bytes.len() >= relive_trace::control::JOB_COMMAND_BYTES {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the options are too long"));
+        }
+        self.file.write_all_at(&bytes, offset_of!(Control, job_command) as u64)
     }
 
     /// Stores the points at which the runtime should call its breakpoint functions for a debugger.

@@ -52,9 +52,6 @@ struct Work {
     alarm: OwnedFd,
     declared: Option<Declared>,
     disk_space: OnceLock<disk_space::DiskSpace>,
-    /// Tells by its id whether a new process must not run.
-    is_unwanted: OnceLock<fn(u32) -> bool>,
-    unwanted: OnceLock<u32>,
 }
 
 impl Service {
@@ -79,8 +76,6 @@ impl Service {
             alarm,
             declared,
             disk_space: OnceLock::new(),
-            is_unwanted: OnceLock::new(),
-            unwanted: OnceLock::new(),
         });
         let body = Arc::clone(&work);
         let thread = thread::Builder::new().name("relive-service".to_owned()).spawn(move || body.run())?;
@@ -93,16 +88,6 @@ impl Service {
             Ok(thread) => _ = self.work.disk_space.set(thread),
             Err(error) => log::debug!("the trace is compressed only at its end: {error}"),
         }
-    }
-
-    /// Makes the service hold back the first new process whose id `is_unwanted` accepts, and raise the alarm.
-    pub fn hold_back(&self, is_unwanted: fn(u32) -> bool) {
-        self.work.is_unwanted.get_or_init(|| is_unwanted);
-    }
-
-    /// The id of the process that is held back.
-    pub fn unwanted(&self) -> Option<u32> {
-        self.work.unwanted.get().copied()
     }
 
     /// Whether some process did not get the disk space that it asked for.
@@ -148,9 +133,8 @@ impl Work {
             if !self.shared.is_replay() {
                 answers.extend(debug_info::answer(&self.shared, self.declared.as_ref(), &self.folder));
             }
-            let should_alarm = control.divergence.claimed.load(Acquire) == claim::COMPLETE
-                || limits::is_reached(control)
-                || self.unwanted.get().is_some();
+            let should_alarm =
+                control.divergence.claimed.load(Acquire) == claim::COMPLETE || limits::is_reached(control);
             if !alarmed && should_alarm {
                 alarmed = rustix::io::write(&self.alarm, &1u64.to_ne_bytes()).is_ok();
             }
@@ -189,10 +173,6 @@ impl Work {
             return;
         }
         let pid = slot.pid.load(Acquire);
-        if reserved == 0 && self.is_unwanted.get().is_some_and(|is_unwanted| is_unwanted(pid)) {
-            self.unwanted.get_or_init(|| pid);
-            return;
-        }
         // Without `/proc`, a process in a nested PID namespace gives an id that names no process here, or an older one.
         let is_new = reserved == 0 && self.disk_space.get().is_some() && procfs::runs_and_is_younger(pid);
         let file = slot.process.load(Acquire);

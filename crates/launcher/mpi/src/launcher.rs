@@ -133,13 +133,6 @@ impl Launcher {
         Self::new(path, words_of(pid, "cmdline"), link(pid, "cwd")?, variables_of(pid)).ok()?
     }
 
-    /// The launcher that the recorded process `pid` runs, going by its arguments: its executable is the starter.
-    pub(super) fn of_recorded(pid: u32) -> Result<Option<Self>, JobError> {
-        let words = words_of(pid, "cmdline");
-        let Some(path) = words.first().map(PathBuf::from).filter(|path| is_launcher(path)) else { return Ok(None) };
-        Self::new(path, words, link(pid, "cwd").unwrap_or_default(), Vec::new())
-    }
-
     fn new(
         path: PathBuf,
         words: Vec<OsString>,

@@ -28,7 +28,7 @@ pub use keeper::{Keeper, printed_by_rank};
 pub use launcher::{Launcher, Output, Ran, find_program, has_started_launcher};
 pub use member::{Linked, Member, linked};
 pub use member::{environment_for_replay, without_memory_hooks};
-pub use nested::NestedJob;
+pub use nested::{create_job_folder, job_command, jobs_of};
 pub use spool::Spool;
 pub use trace::{Calls, JobTrace, Obstacle, create_rank_folder, derived_folder, keep_unfinished};
 pub use trace::{DERIVING, abort_of, function_name};

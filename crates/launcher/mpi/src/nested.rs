@@ -1,52 +1,49 @@
-//! An MPI job that a recorded script or test runner is about to start.
+//! The MPI jobs that a recorded script or test runner starts.
 //!
-//! The launcher and the ranks would be recorded as plain processes, with the insides of the MPI library. Such a trace
-//! rarely replays, so relive stops before the job runs and says which line to change.
+//! Each is recorded by a `relive record` of its own, which the script's runtime executes in place of the launcher. The
+//! traces lie beside the script's, and have its name with `-job-1`, `-job-2` and so on.
 
-use super::launcher::Launcher;
-use relive_processes::procfs::{ancestors, link, words_of};
+use relive_processes::private_folder;
+use relive_processes::program_names::Kind;
 use std::ffi::OsString;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-/// A larger file is not searched for the launcher's name.
-const SCRIPT_BYTES_MAX: u64 = 1 << 20;
+const INFIX: &str = "-job-";
 
-/// The call of an MPI launcher inside a recording.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("stopped the program, because it starts an MPI job")]
-pub struct NestedJob {
-    /// The launcher and its arguments.
-    pub command: Vec<OsString>,
-    /// The script and the number of its only line that names the launcher.
-    pub place: Option<(PathBuf, usize)>,
+/// What the runtime gets: the names of the launchers, and then the words of `recorder`.
+pub fn job_command(recorder: Vec<OsString>) -> Vec<OsString> {
+    // Slurm's daemons start the tasks of srun, which is recorded like any other client.
+    let names: Vec<_> = Kind::MpiLauncher.names().filter(|&name| name != "srun").collect();
+    std::iter::once(names.join(" ").into()).chain(recorder).collect()
 }
 
-impl NestedJob {
-    /// Whether the recorded process `pid` is a launcher that will start ranks as its own descendants.
-    pub fn is_started_by(pid: u32) -> bool {
-        // Slurm's daemons start the tasks of srun, which is recorded like any other client.
-        let is_srun = || words_of(pid, "cmdline").first().is_some_and(|word| Path::new(word).ends_with("srun"));
-        !matches!(Launcher::of_recorded(pid), Ok(None)) && !is_srun()
-    }
-
-    /// Describes the launcher that process `pid` runs.
-    pub fn of(pid: u32) -> Self {
-        let command = words_of(pid, "cmdline");
-        let name = command.first().and_then(|word| Path::new(word).file_name()?.to_str());
-        let place = name.zip(ancestors(pid).find(|&other| other != pid)).and_then(|(name, parent)| {
-            let folder = link(parent, "cwd")?;
-            let mut scripts = words_of(parent, "cmdline").into_iter().skip(1).map(PathBuf::from);
-            scripts.find_map(|script| only_line_with(&folder.join(&script), name).map(|line| (script, line)))
-        });
-        Self { command, place }
+/// Creates the folder for the next job of the script whose trace is `script`.
+///
+/// # Errors
+/// Any error from the file system.
+pub fn create_job_folder(script: &Path) -> io::Result<PathBuf> {
+    let mut number = jobs_of(script).last().map_or(0, |job| job.0);
+    loop {
+        number += 1;
+        let mut folder = script.as_os_str().to_owned();
+        folder.push(format!("{INFIX}{number}"));
+        match private_folder::create(folder.as_ref()) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            result => return result.map(|()| folder.into()),
+        }
     }
 }
 
-fn only_line_with(script: &Path, name: &str) -> Option<usize> {
-    fs::metadata(script).ok().filter(|file| file.is_file() && file.len() <= SCRIPT_BYTES_MAX)?;
-    let text = fs::read_to_string(script).ok()?;
-    let mut found = (1..).zip(text.lines()).filter(|(_, line)| line.contains(name) && !line.trim().starts_with('#'));
-    let (number, _) = found.next()?;
-    found.next().is_none().then_some(number)
+/// The numbers and folders of the jobs beside the trace `script`, in order. Some may be of an earlier trace of that name.
+pub fn jobs_of(script: &Path) -> Vec<(u32, PathBuf)> {
+    let prefix = [script.as_os_str().as_encoded_bytes(), INFIX.as_bytes()].concat();
+    let numbered = |path: PathBuf| {
+        let digits = str::from_utf8(path.as_os_str().as_encoded_bytes().strip_prefix(&prefix[..])?).ok()?;
+        Some((digits.parse().ok()?, path))
+    };
+    let entries = script.parent().into_iter().flat_map(fs::read_dir).flatten().flatten();
+    let mut jobs: Vec<_> = entries.filter_map(|entry| numbered(entry.path())).collect();
+    jobs.sort();
+    jobs
 }

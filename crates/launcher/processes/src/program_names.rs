@@ -120,6 +120,11 @@ impl Form {
 }
 
 impl Kind {
+    /// The names in its row, without their variants.
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
+        row(self).names.split(' ')
+    }
+
     /// Whether the file name `name` is of this kind. Logs it if so.
     pub fn includes(self, name: &str) -> bool {
         let Row { form, names, effect } = row(self);

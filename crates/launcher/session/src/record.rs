@@ -14,6 +14,7 @@ mod probe;
 pub(crate) mod rank;
 mod saved_code;
 pub(crate) mod schedule_log;
+mod stackless;
 mod startup;
 mod strategies;
 mod waiting;
@@ -32,7 +33,7 @@ use relive_control_block::control_block::{ControlBlock, Setup};
 use relive_control_block::fd_server::FdServer;
 use relive_control_block::limits::{self, Limit, Limits};
 use relive_control_block::{Service, scan_cache};
-use relive_mpi::{Member, NestedJob};
+use relive_mpi::Member;
 use relive_processes::cpu_features::{self, CpuLevel};
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::starter;
@@ -79,8 +80,9 @@ pub struct RecordOptions<'a> {
     pub is_order_only: bool,
     /// Which operations are ordered. Levels above [`Level::Sync`] need `environment`.
     pub level: Level,
-    /// End the recording if the program starts an MPI job, which must be recorded as one.
-    pub stops_at_job: bool,
+    /// The command that records an MPI job which the program starts, up to the launcher. If it is empty, the job's
+    /// processes are recorded like any others.
+    pub job_command: &'a [std::ffi::OsString],
     /// Which programs run at the syscall level.
     pub syscall_level: SyscallLevel,
     /// With `environment`: hide the processor's features beyond this level.
@@ -226,6 +228,7 @@ fn begin(
     let shared = ControlBlock::new(&setup).map_err(RecordError::Session)?;
     shared.set_ordered_accesses(accesses).map_err(RecordError::Session)?;
     shared.redact(options.redacted).map_err(RecordError::Session)?;
+    shared.set_job_command(options.job_command).map_err(RecordError::Session)?;
     if environment {
         shared.save_files_in(&options.file_store()).map_err(RecordError::Session)?;
     }
@@ -258,7 +261,7 @@ fn record_as(
     let running = running.transpose().map_err(RecordError::Session)?;
     let printed = startup::copy_output(options, &shared, member.is_some()).map_err(RecordError::Session)?;
     let scan_cache = scan_cache::ScanCache::load(runtime, &shared);
-    let service = serve(options, &shared, data, declared.clone(), member.is_some()).map_err(RecordError::Session)?;
+    let service = serve(options, &shared, data, declared.clone()).map_err(RecordError::Session)?;
     let timer = flight::Timer::start(&shared, options).map_err(RecordError::Session)?;
     // A failure affects only processes that switch to another user.
     let fd_server = FdServer::start(&shared, Series::Recorded, data, runtime).ok();
@@ -268,7 +271,6 @@ fn record_as(
     let mut wait = || session.wait(&watched, &blocked, reached);
     let outcome = if member.is_some() || memory.knows_libraries() { wait() } else { listing_libraries(options, wait) };
     let outcome = outcome.map_err(RecordError::Wait)?;
-    session.job.map_or(Ok(()), Err)?;
     let mut cut = session.cut;
     let ending = session.hang_watch.map_or_default(hangs::HangWatch::finish);
     let cut_off = closing::close(&shared, data, &mut cut);
@@ -312,12 +314,8 @@ fn serve(
     shared: &Arc<ControlBlock>,
     data: &Path,
     declared: Option<Declared>,
-    is_rank: bool,
 ) -> io::Result<Service> {
     let service = Service::start(Arc::clone(shared), data.to_owned(), Series::Recorded, declared)?;
-    if !is_rank && options.stops_at_job {
-        service.hold_back(NestedJob::is_started_by);
-    }
     // Most runs of a hunt are short, and are deleted. So are the segments of a ring.
     if !options.is_for_hunt {
         service.save_space(options.flight.keep_last.is_none());

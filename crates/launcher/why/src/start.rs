@@ -1,5 +1,6 @@
 //! Says what a failure was, and from which values its chains start.
 
+use super::callees::callee;
 use super::follow::{
     RawChain, add_release, follow, follow_address, follow_trap, freed, reference_count, stale_pointer,
 };
@@ -100,6 +101,9 @@ pub(crate) fn of_signal(
         return Ok(start);
     }
     let call = users_call(past, namer, &step)?.unwrap_or(step);
+    if let Some(start) = of_sanitizer(past, &call)? {
+        return Ok(start);
+    }
     Ok(match signal {
         SIGABRT => Start { failure: Failure::Abort, step: call, suspect: Suspect::Condition(Box::new(step)) },
         SIGILL => Start { failure: Failure::Signal, step: call, suspect: Suspect::Condition(Box::new(step)) },
@@ -143,7 +147,8 @@ pub(crate) fn without_signal(
             _ => users_call(past, namer, last)?,
         };
         if let Some(step) = call {
-            return Ok(Start { failure, step, suspect: Suspect::Condition(Box::new(*last)) });
+            let decided = Start { failure, step, suspect: Suspect::Condition(Box::new(*last)) };
+            return Ok(of_sanitizer(past, &step)?.unwrap_or(decided));
         }
         if let Some(step) = return_of_main(past, last, entry)? {
             return Ok(Start { failure, step, suspect: Suspect::Status(Register::EAX) });
@@ -157,6 +162,17 @@ pub(crate) fn without_signal(
         }
     }
     Ok(Start { failure, step: *last, suspect: Suspect::Nothing })
+}
+
+/// The access that `AddressSanitizer` has refused, if `call` reports one. Its first argument is the address.
+fn of_sanitizer(past: &mut Past<'_>, call: &Step) -> Result<Option<Start>, EngineError> {
+    let name = callee(past, &call.instruction)?.unwrap_or_default();
+    let access = name.strip_prefix("__asan_report_").filter(|it| it.starts_with("load") || it.starts_with("store"));
+    Ok(access.map(|access| Start {
+        failure: Failure::BadAccess { address: call.get(Register::RDI), writes: access.starts_with("store") },
+        step: *call,
+        suspect: Suspect::Pointer(Slot::of(Register::RDI)),
+    }))
 }
 
 /// The step at which `main` has returned. Its variables are still intact there.

@@ -64,6 +64,8 @@ pub const STOPS: usize = 2;
 pub const GDB_HITS_MAX: u64 = 2000;
 /// Maximum length of a folder's path.
 pub const FOLDER_BYTES_MAX: usize = 4096;
+/// The size of [`Control::job_command`].
+pub const JOB_COMMAND_BYTES: usize = 16 << 10;
 
 /// Bits of the write count in [`Control::last_output`].
 pub const OUTPUT_COUNT_BITS: u32 = 40;
@@ -182,6 +184,9 @@ pub struct Control {
     pub files_count: u64,
     /// Absolute path of the folder through which traces share saved files, and then zeros; may be empty.
     pub file_store: [u8; FOLDER_BYTES_MAX],
+    /// Words that each end in a zero, and then zeros (recording). The first has the names of MPI launchers, with blanks
+    /// between them. The others are the command that is put before such a launcher. May be empty.
+    pub job_command: [u8; JOB_COMMAND_BYTES],
     /// Start of the recording, in seconds and nanoseconds; `u64::MAX` if no files are saved.
     pub save_files_since: [u64; 2],
     /// Byte offset of the list of saved files (replay). An entry has [`crate::saved_files::ENTRY_WORDS`] words.

@@ -51,16 +51,6 @@ fn a_replay_that_does_not_match_the_recorded_job_is_refused() {
     refused(&site, other, "MPICH");
 }
 
-#[test]
-fn a_script_that_starts_a_job_is_stopped_with_the_line_to_change() {
-    let site = Mpi::Mpich.site();
-    site.write("run.sh", "$MPIRUN --version > version\nmpiexec.mpich -n 2 touch 'a b'\ntouch after\n");
-    let advice = "at run.sh:2 to: relive record -- mpiexec.mpich -n 2 touch 'a b'";
-    refused(&site, "relive record -q -o T -- sh run.sh", advice);
-    site.run("test -s version && ! test -e 'a b' && ! test -e after && ! test -e T").expect_code(0);
-    site.run("sed -i '2s/^/relive record -- /' run.sh && sh run.sh && relive replay").expect_code(0);
-}
-
 #[test(full)]
 fn an_unknown_or_static_library_is_refused() {
     let site = Mpi::Mpich.site();

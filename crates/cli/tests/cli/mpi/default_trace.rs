@@ -50,7 +50,9 @@ fn a_context_switch_inside_the_list_of_modules_replays(mpi: Mpi) {
 fn shared_windows_and_many_flushes_replay(mpi: Mpi) {
     let site = mpi.site_with("mpi/surroundings.c");
     replays(&site, "-n 3 ./guest shared");
-    replays(&site, "-n 2 ./guest flag");
+    for job in ["flag", "flushes", "query"] {
+        replays(&site, &format!("-n 2 ./guest {job}"));
+    }
 }
 
 for_both!(

@@ -1,6 +1,7 @@
 //! Tests that a rank has glibc's heap, and that the MPI library leaves no mark in it.
 
 use relive_testing::mpi::Mpi;
+use relive_testing::needs;
 
 const ABORTED: i32 = 134;
 
@@ -24,4 +25,33 @@ fn the_tables_of_the_loader_move_no_block(mpi: Mpi) {
     assert_eq!(site.run("relive replay T").expect_code(0).text(), recorded.text());
 }
 
-for_both!(an_overrun_aborts_the_recording_too(full), the_tables_of_the_loader_move_no_block(full));
+fn another_allocator_has_no_block_of_the_library(mpi: Mpi) {
+    needs::ALLOCATORS.require();
+    let site = mpi.site();
+    for allocator in ["-l:libjemalloc.so.2", "-l:libtcmalloc_minimal.so.4"] {
+        let flags = "-DOMPI_SKIP_MPICXX -DMPICH_SKIP_MPICXX -Wl,--no-as-needed";
+        site.run(&format!("$MPICC {flags} $GUESTS/mpi/addresses.cc {allocator} -lstdc++")).expect_code(0);
+        let recorded = site.run("rm -rf T; relive record -o T -- $MPIRUN -n 2 ./a.out").expect_code(0);
+        assert_eq!(site.run("relive replay T").expect_code(0).text(), recorded.text(), "{allocator}");
+    }
+}
+
+fn a_report_of_address_sanitizer_replays_and_leads_to_the_sender(mpi: Mpi) {
+    needs::SANITIZERS.require();
+    // Mesa's OpenCL, which hwloc would load, crashes under the sanitizer.
+    let site = mpi.site().with_variable("HWLOC_COMPONENTS", "-opencl,-gl");
+    site.run("$MPICC -g -fsanitize=address $GUESTS/mpi/sanitized.c").expect_code(0);
+    for command in ["relive record -o T -- $MPIRUN -n 2 ./a.out", "relive replay T"] {
+        let ended = site.run(command).expect_code(1);
+        assert!(ended.stderr.contains("heap-buffer-overflow"), "{}", ended.stderr);
+    }
+    let why = site.run("relive why T").text();
+    assert!(why.lines().any(|line| line.contains("rank 1") && line.contains("sanitized.c:9")), "{why}");
+}
+
+for_both!(
+    an_overrun_aborts_the_recording_too(full),
+    the_tables_of_the_loader_move_no_block(full),
+    another_allocator_has_no_block_of_the_library(full),
+    a_report_of_address_sanitizer_replays_and_leads_to_the_sender(full),
+);

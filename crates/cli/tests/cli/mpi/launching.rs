@@ -142,3 +142,21 @@ fn the_launchers_and_options_of_open_mpi_5_start_a_job() {
         assert_eq!(site.run("relive replay --run-again T").expect_code(0).text(), recorded.text(), "{launcher}");
     }
 }
+
+#[test]
+fn each_job_of_a_script_gets_a_trace() {
+    let site = Mpi::Mpich.site_with("mpi/no_requests.c");
+    let script = "$MPIRUN --version > version\n$MPIRUN -n 2 ./guest > log 2>&1\n\
+        $MPIRUN -n 1 relive record -q -o own -- ./guest > /dev/null\ncd /\n$MPIRUN -n 1 sh -c 'exit 3'\necho $?\nexit 4\n";
+    site.write("run.sh", script);
+    let recorded = site.run("relive record -o T -- sh run.sh").expect_code(4);
+    assert_eq!(recorded.text(), "3\n");
+    expect_message(&recorded, &["T-job-1 (2 ranks)"]);
+    expect_message(&recorded, &["T-job-2 (1 rank"]);
+    assert_eq!(site.run("test -s version && test -d own/rank-0 && cat log").expect_code(0).text(), "1 1 1 1 1\n");
+    assert_eq!(site.run("relive replay T-job-1").expect_code(0).text(), "1 1 1 1 1\n");
+    assert_eq!(site.run("relive replay T").expect_code(4).text(), "3\n");
+
+    site.run("relive record -- sh -c 'exec $MPIRUN -n 2 ./guest'").expect_code(0);
+    assert_eq!(site.run("relive replay").expect_code(0).text(), "1 1 1 1 1\n", "the job is the latest trace");
+}

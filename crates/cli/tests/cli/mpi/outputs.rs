@@ -49,3 +49,22 @@ fn a_generalized_request_in_fortran_ends_the_recording_and_not_the_program() {
     assert!(recorded.stderr.contains("MPI_Grequest_start cannot be replayed"), "{}", recorded.stderr);
     site.run("relive replay T").expect_code(TOOL_FAILED);
 }
+
+#[test(full)]
+fn an_unknown_internal_function_of_the_library_is_refused_by_name() {
+    let site = Mpi::Open.site();
+    let main = "int opal_progress(void);\nint main(void) { MPI_Init(0, 0); opal_progress(); return MPI_Finalize(); }\n";
+    site.write("main.c", &format!("#include <mpi.h>\n{main}"));
+    site.run("$MPICC -o guest main.c -l:libopen-pal.so.40").expect_code(0);
+    let recorded = site.run("relive record -o T -- $MPIRUN -n 1 ./guest").expect_code(0);
+    assert!(recorded.stderr.contains("opal_progress cannot be replayed"), "{}", recorded.stderr);
+    assert!(site.run("relive replay T").expect_code(TOOL_FAILED).stderr.contains("opal_progress"));
+}
+
+#[test(full)]
+fn a_call_of_a_device_ends_the_recording_of_its_rank_and_not_the_job() {
+    let site = Mpi::Mpich.site_with("mpi/device.c");
+    let recorded = site.run("relive record -o T -- $MPIRUN -n 2 ./guest").expect_code(0);
+    assert_eq!(recorded.text(), "0\n");
+    assert!(recorded.stderr.contains("(ioctl, request 0x40305828) can't be recorded"), "{}", recorded.stderr);
+}

@@ -23,7 +23,8 @@ const SYSTEM_MODULES: [&str; 12] = [
 ];
 /// The system's headers and sources that are compiled into the user's modules: how their paths begin, or what they have.
 const SYSTEM_PREFIXES: [&str; 4] = ["/usr/include/", "/usr/lib/gcc/", "/rustc/", "/usr/src/googletest/"];
-const SYSTEM_PARTS: [&str; 5] = ["/rustlib/src/", "/include/c++/", "/include/python3.", "/libstdc++-v3/", "/libgcc/"];
+const SYSTEM_PARTS: [&str; 6] =
+    ["/libsanitizer/", "/rustlib/src/", "/include/c++/", "/include/python3.", "/libstdc++-v3/", "/libgcc/"];
 /// Only package managers make these folders.
 const PACKAGE_STORES: [&str; 10] = [
     "/git/checkouts/",

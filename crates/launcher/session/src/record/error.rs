@@ -1,6 +1,5 @@
 //! Why a recording fails, and what the user can do about it.
 
-use relive_mpi::NestedJob;
 use relive_processes::cpu_features::BelowLevel;
 use relive_processes::{file_limit, launch};
 use rustix::io::Errno;
@@ -39,9 +38,6 @@ pub enum RecordError {
     /// The program ran without the runtime.
     #[error(transparent)]
     NotLoaded(#[from] launch::loading::NotLoaded),
-    /// The program was killed before it could start an MPI job.
-    #[error(transparent)]
-    NestedJob(#[from] NestedJob),
     /// The program could not be started.
     #[error("start {}: {cause}", path.display())]
     Start {

@@ -5,7 +5,6 @@ use super::{Cut, RecordOptions, closing};
 use relive_control_block::Service;
 use relive_control_block::control_block::ControlBlock;
 use relive_control_block::limits::{self, Limit, Limits};
-use relive_mpi::NestedJob;
 use relive_processes::launch::signals::BlockedSignals;
 use relive_processes::launch::supervise::{Outcome, SupervisedChild, Woken};
 use relive_processes::{procfs, syscalls};
@@ -34,8 +33,6 @@ pub(super) struct Session<'a> {
     pub(super) hang_watch: Option<HangWatch>,
     /// The process id of the hunt for which this run is made.
     hunt: Option<u32>,
-    /// The MPI job because of which the program was killed, if it was.
-    pub(super) job: Option<NestedJob>,
 }
 
 impl<'a> Session<'a> {
@@ -58,7 +55,6 @@ impl<'a> Session<'a> {
             cut: Cut::default(),
             hang_watch: options.chaos.map(|chaos| HangWatch::start(chaos, folder, manifest)),
             hunt: options.chaos.and_then(|chaos| chaos.hunt),
-            job: None,
         }
     }
 
@@ -71,20 +67,18 @@ impl<'a> Session<'a> {
     ) -> io::Result<Outcome> {
         let mut start = Instant::now();
         loop {
-            let alarm = (self.reached.is_none() && self.job.is_none()).then(|| self.service.alarm());
+            let alarm = self.reached.is_none().then(|| self.service.alarm());
             let left = |session: &Self, start| limits::time_left(&session.limits, start, session.reached);
             let poll = self.hang_watch.as_ref().map(|_| hangs::POLL_INTERVAL);
             let limit = match watched.wait(blocked, alarm, left(self, start).into_iter().chain(poll).min())? {
                 Woken::Ended(outcome) => {
                     self.wait_for_others(blocked, outcome, start, on_limit);
-                    self.end_at_job(watched);
                     // The program ended so soon after the size limit that the limit has not been reported yet.
                     if self.reached.is_none() && limits::is_reached(self.shared.control()) {
                         self.reach(Limit::Bytes, on_limit);
                     }
                     return Ok(outcome);
                 }
-                Woken::Alarm if self.end_at_job(watched) => continue,
                 Woken::Alarm => Limit::Bytes,
                 Woken::Tick if self.end_with_hunt(watched) => continue,
                 Woken::Tick if self.end_if_hung(watched, blocked) => continue,
@@ -119,14 +113,6 @@ impl<'a> Session<'a> {
         has_ended
     }
 
-    /// Kills all processes if one of them is about to start an MPI job.
-    fn end_at_job(&mut self, watched: &SupervisedChild) -> bool {
-        let (Some(launcher), None) = (self.service.unwanted(), &self.job) else { return false };
-        self.job = Some(NestedJob::of(launcher));
-        self.kill_all(watched);
-        true
-    }
-
     fn kill_all(&self, watched: &SupervisedChild) {
         // Parents go first, so that none of them records the death of a child.
         let family = procfs::descendants(watched.pid(), &[]).into_iter().map(|(pid, _)| pid);
@@ -151,7 +137,7 @@ impl<'a> Session<'a> {
         if !self.waits_for_all || blocked.termination_signal().is_some_and(has_ended_all) {
             return;
         }
-        while self.service.unwanted().is_none() && !limits::is_reached(self.shared.control()) {
+        while !limits::is_reached(self.shared.control()) {
             let survivors = closing::survivors(self.shared);
             if survivors.is_empty() || !self.forward(blocked, &survivors) {
                 return;

@@ -9,6 +9,7 @@
 
 mod file;
 mod filtered;
+mod job;
 mod reach;
 mod scratch;
 mod stripped;
@@ -91,7 +92,7 @@ unsafe fn start(thread: &Thread, number: usize, arguments: &[usize; 6]) -> isize
         let list = arguments[if number == EXECVE { 1 } else { 2 }];
         call_log::executes(list, environment);
         let count = each_pointer(list, |_, _| true);
-        let room = count.unwrap_or(0) + filtered::room(filter).iter().sum::<usize>();
+        let room = count.unwrap_or(0) + filtered::room(filter).iter().sum::<usize>() + job::room();
         let Some((scratch, words)) = scratch::borrow(room) else { return ENOMEM };
         scratch.filter = filter;
         scratch.is_static = 0;
@@ -122,6 +123,13 @@ unsafe fn record(
 ) -> isize {
     // SAFETY: guaranteed by the caller; the recorded path is in the scratch buffer.
     unsafe {
+        if scratch.file[0] != 0 && job::is_launcher(text(&scratch.name)) {
+            let [list, environment] = [1, 2].map(|index| arguments[index + usize::from(number != EXECVE)]);
+            writer::append_syscall(thread, EXECVE, WITHOUT_SESSION as isize, &|_| {});
+            let result = with_kernel_state(|| job::execute(text(&scratch.name), list, environment, words));
+            writer::append_syscall(thread, EXECVE, result, &|_| {});
+            return result;
+        }
         let mut stack = stack_limit().min(isize::MAX as usize);
         let mut starter = None;
         let is_found = scratch.file[0] != 0 || scratch.is_static != 0;

@@ -1,11 +1,10 @@
-//! Warns about a crash that the recording itself may have caused.
+//! Recognises a crash that the recording itself may have caused.
 //!
 //! Below the syscall level a system call needs room on the thread's stack. Without that, the kernel kills the process
 //! before the runtime sees anything, just as for a stack overflow.
 
-use crate::message;
+use super::Recorded;
 use relive_processes::launch::supervise::Outcome;
-use relive_session::record::Recorded;
 use relive_store::data_file::Series;
 use relive_trace::bytes::read_fatal_signal;
 use relive_trace::layout::fatal::{self, FatalSignal};
@@ -23,17 +22,13 @@ fn has_seen_no_fault(folder: &Path, process: u32) -> bool {
         && read_fatal_signal(&bytes).is_none_or(|fatal| fatal.signal.cast_signed() != SIGSEGV)
 }
 
-/// Prints one line if the program has died of a `SIGSEGV` for which no handler could run.
-pub(super) fn report(recorded: &Recorded, folder: &Path) {
-    let is_whole = recorded.incomplete.is_none() && recorded.stopped == 0 && recorded.hidden_warnings.is_empty();
-    if recorded.outcome == Outcome::Killed(SIGSEGV)
-        && is_whole
-        && recorded.syscall_level_images == 0
-        && (0..recorded.files as u32).all(|process| has_seen_no_fault(folder, process))
-    {
-        message::say(
-            "no handler saw the fatal SIGSEGV, so a stack may have been full or invalid; recorded system calls need \
-             room there, so if the program does not crash natively, record it with --level syscall",
-        );
+impl Recorded {
+    /// Whether the program, whose trace is `folder`, has died of a `SIGSEGV` for which no handler could run.
+    pub fn may_lack_stack(&self, folder: &Path) -> bool {
+        let is_whole = self.incomplete.is_none() && self.stopped == 0 && self.hidden_warnings.is_empty();
+        self.outcome == Outcome::Killed(SIGSEGV)
+            && is_whole
+            && self.syscall_level_images == 0
+            && (0..self.files as u32).all(|process| has_seen_no_fault(folder, process))
     }
 }
