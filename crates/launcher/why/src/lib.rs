@@ -27,6 +27,7 @@ mod position;
 mod racing;
 mod report;
 mod rounds;
+mod sanitizer;
 mod sent;
 mod start;
 mod survey;

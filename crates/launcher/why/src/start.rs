@@ -1,6 +1,5 @@
 //! Says what a failure was, and from which values its chains start.
 
-use super::callees::callee;
 use super::follow::{
     RawChain, add_release, follow, follow_address, follow_trap, freed, reference_count, stale_pointer,
 };
@@ -9,7 +8,7 @@ use super::number::Hint;
 use super::past::{HeapCall, Past, Writer};
 use super::report::{Action, End, Failure};
 use super::trap::{self, Trapped};
-use super::{condition, corruption, fatal_call, order, position};
+use super::{condition, corruption, fatal_call, order, position, sanitizer};
 use iced_x86::{Mnemonic, Register};
 use relive_checkpoints::EngineError;
 use relive_checkpoints::inspector::Step;
@@ -40,6 +39,8 @@ pub(crate) enum Suspect {
     Status(Register),
     /// The part of a bad address that is out of place, and the other one.
     Address((Slot, Hint), Option<(Slot, Hint)>),
+    /// The offset that this earlier step has added to a good pointer, and that pointer.
+    Offset(Box<Step>, (Slot, Hint), Slot),
     Trap(Box<Trapped>),
     /// The decision behind the step, which is a call that has led to this later one.
     Condition(Box<Step>),
@@ -101,7 +102,7 @@ pub(crate) fn of_signal(
         return Ok(start);
     }
     let call = users_call(past, namer, &step)?.unwrap_or(step);
-    if let Some(start) = of_sanitizer(past, &call)? {
+    if let Some(start) = sanitizer::of_report(past, &call)? {
         return Ok(start);
     }
     Ok(match signal {
@@ -148,7 +149,7 @@ pub(crate) fn without_signal(
         };
         if let Some(step) = call {
             let decided = Start { failure, step, suspect: Suspect::Condition(Box::new(*last)) };
-            return Ok(of_sanitizer(past, &step)?.unwrap_or(decided));
+            return Ok(sanitizer::of_report(past, &step)?.unwrap_or(decided));
         }
         if let Some(step) = return_of_main(past, last, entry)? {
             return Ok(Start { failure, step, suspect: Suspect::Status(Register::EAX) });
@@ -162,17 +163,6 @@ pub(crate) fn without_signal(
         }
     }
     Ok(Start { failure, step: *last, suspect: Suspect::Nothing })
-}
-
-/// The access that `AddressSanitizer` has refused, if `call` reports one. Its first argument is the address.
-fn of_sanitizer(past: &mut Past<'_>, call: &Step) -> Result<Option<Start>, EngineError> {
-    let name = callee(past, &call.instruction)?.unwrap_or_default();
-    let access = name.strip_prefix("__asan_report_").filter(|it| it.starts_with("load") || it.starts_with("store"));
-    Ok(access.map(|access| Start {
-        failure: Failure::BadAccess { address: call.get(Register::RDI), writes: access.starts_with("store") },
-        step: *call,
-        suspect: Suspect::Pointer(Slot::of(Register::RDI)),
-    }))
 }
 
 /// The step at which `main` has returned. Its variables are still intact there.
@@ -304,6 +294,7 @@ pub(crate) fn chains(past: &mut Past<'_>, namer: &Namer<'_>, start: &Start) -> R
         Suspect::Trap(ref trapped) => vec![follow_trap(past, trapped)?],
         Suspect::Pointer(slot) => vec![address(past, step, (slot, Hint::POINTER), None)?],
         Suspect::Address(first, other) => vec![address(past, step, first, other)?],
+        Suspect::Offset(ref sum, offset, pointer) => vec![address(past, sum, offset, Some((pointer, Hint::POINTER)))?],
         Suspect::Condition(ref last) => fatal_call::chains(past, namer, start, last)?,
         Suspect::Path => {
             let own = users_call(past, namer, step)?.unwrap_or(*step);

@@ -169,13 +169,17 @@ pub(super) unsafe fn restore(call: &mut Call<'_>) -> usize {
     }
     order_before(call);
     // SAFETY: guaranteed by the caller.
-    unsafe { gaps::supply(call) };
+    let supplied = unsafe { gaps::supply(call) };
     let changes_libc = matches!(call.target.class(), Class::Init | Class::Finalize);
     // SAFETY: guaranteed by the caller.
     unsafe {
         let succeeds =
             if changes_libc { lifecycle::keeping_libc_state(|| run_callbacks(call)) } else { run_callbacks(call) };
-        if succeeds { restore_result(call) } else { 0 }
+        let result = if succeeds { restore_result(call) } else { 0 };
+        if result as i32 == 0 {
+            gaps::keep(call, supplied);
+        }
+        result
     }
 }
 

@@ -7,6 +7,7 @@
 //!
 //! Only plain copies are left out: messages, and the collective operations that compute nothing.
 
+mod changed;
 mod hash;
 mod members;
 mod offers;
@@ -14,6 +15,7 @@ mod place;
 mod regenerated;
 mod spool;
 
+pub(super) use changed::keep;
 pub(super) use members::{Cache, Members, communicator_freed, note_message, take_message};
 pub(super) use offers::{Collective, offer, supply};
 

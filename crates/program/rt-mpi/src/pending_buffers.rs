@@ -149,7 +149,7 @@ unsafe fn start(call: &Call<'_>) {
 }
 
 /// Where the function stores the request that it creates.
-fn request_of(call: &Call<'_>) -> Option<(Argument, Start)> {
+pub(super) fn request_of(call: &Call<'_>) -> Option<(Argument, Start)> {
     let form = match call.target.class() {
         Class::Request { request, start } => return Some((request, start)),
         Class::Send { form, .. }

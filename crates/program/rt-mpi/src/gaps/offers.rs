@@ -5,6 +5,7 @@
 //!                   · 0 and its place, or its length and its bytes if the datatype's blocks are unknown
 //! ```
 
+use super::changed::{self, Supplied};
 use super::place::Place;
 use super::{Route, are_left, damaged, each_part, is_large, put, spool, take_hash};
 use crate::buffers::{self, Span};
@@ -189,35 +190,47 @@ fn place_of(bytes: &[u8]) -> Place {
 }
 
 /// In a replay, takes the offer of a call that has begun, and copies its payloads into the spool if there is one.
+/// Returns those that lie in the program's memory.
 ///
 /// # Safety
 /// The arguments must be valid for the function.
 #[inline]
-pub(crate) unsafe fn supply(call: &Call<'_>) {
+pub(crate) unsafe fn supply(call: &Call<'_>) -> Vec<Supplied> {
+    let mut supplied = Vec::new();
     if !sends(call) {
-        return;
+        // SAFETY: guaranteed by the caller.
+        unsafe { changed::supply(call) };
+        return supplied;
     }
     replay::deliver_before_operation();
     if !replayed::is_next(OFFER.into()) {
-        return;
+        return supplied;
     }
     let taken = contained::take(OFFER);
     if spool::is_open() {
         let record = contained::read(&mut taken.filler().as_new(), usize::MAX);
         let mut rest = &record[..];
         while !rest.is_empty() {
-            let Some((runs, hash, place)) = take_payload(&mut rest) else { damaged(call) };
+            let Some((receivers, recorded, place)) = take_payload(&mut rest) else { damaged(call) };
             // SAFETY: the same call sent this memory in the recording.
-            unsafe {
-                // The receivers still find it, by its recorded hash. The samples decide whether this is a divergence.
-                if !has_option(option::ANY_DATA) && place.hash() != hash {
-                    sent::warn(call, "they may be uninitialised");
-                }
-                runs.into_iter().flatten().for_each(|receiver| spool::send(call, receiver, hash, &place));
+            let hash = unsafe { place.hash() };
+            // The receivers still find it, by its recorded hash. The samples decide whether this is a divergence.
+            if !has_option(option::ANY_DATA) && hash != recorded {
+                sent::warn(call, "they may be uninitialised");
+            }
+            for receiver in receivers.iter().cloned().flatten() {
+                // SAFETY: as above.
+                unsafe { spool::send(call, receiver, recorded, &place) };
+            }
+            let is_packed =
+                place.blocks().next().is_some_and(|it| record.as_ptr_range().contains(&(it.0 as *const u8)));
+            if !is_packed {
+                supplied.push(Supplied { receivers, place, hash });
             }
         }
     }
     replayed::publish_if_done();
+    supplied
 }
 
 /// The receivers, the recorded hash and the place of the next payload.
