@@ -209,14 +209,30 @@ impl Span {
 
 /// The buffers that a successful call fills on this rank, according to its row in the table of MPI functions.
 pub(super) unsafe fn of_call(call: &Call<'_>) -> Vec<Span> {
-    let mut spans = Vec::new();
-    for output in call.target.entry.function.outputs {
-        if let Output::Buffer(buffer) = output {
-            // SAFETY: the library has accepted the arguments.
-            unsafe {
-                let route = Route::of_collective(call);
-                each_span(call, buffer, &mut |span| spans.push(span.on(route.clone())));
-            }
+    let buffers = call.target.entry.function.outputs.iter();
+    // SAFETY: the library has accepted the arguments.
+    buffers
+        .flat_map(|output| if let Output::Buffer(it) = output { unsafe { written(call, it) } } else { Vec::new() })
+        .collect()
+}
+
+/// The parts of `buffer` that a successful call writes on this rank.
+pub(super) unsafe fn written(call: &Call<'_>, buffer: &Buffer) -> Vec<Span> {
+    let (mut spans, library) = (Vec::new(), call.library);
+    // SAFETY: the library has accepted the arguments. The array has a count for each process.
+    unsafe {
+        let route = Route::of_collective(call);
+        each_span(call, buffer, &mut |span| spans.push(span.on(route.clone())));
+        // In place, the buffer holds the input for all ranks, and the library may leave anything in the rest of it.
+        if call.word(0) == library.abi.in_place && call.target.entry.function.reduces_and_scatters() {
+            let ranks = Group { library, communicator: call.handle(5) }.peers();
+            let count = |rank| match (buffer.amount, call.target.entry.is_large) {
+                (Amount::Own(at), true) => *call.pointer::<i64>(at).add(rank),
+                (Amount::Own(at), false) => (*call.pointer::<i32>(at).add(rank)).into(),
+                _ => call.count(2),
+            };
+            let all = (0..ranks as usize).map(count).sum();
+            spans.push(Span::new(library, call.word(buffer.address), all, call.handle(buffer.datatype)).unchecked());
         }
     }
     spans

@@ -59,6 +59,10 @@ pub(super) struct Call<'a> {
 /// Set when this process has made a call that cannot be replayed. From then on calls only pass through.
 static REFUSED: AtomicBool = AtomicBool::new(false);
 
+pub(super) fn has_refused() -> bool {
+    REFUSED.load(Ordering::Relaxed)
+}
+
 /// Whether the calling thread's MPI calls are recorded or replayed.
 #[inline]
 fn takes_part() -> bool {
@@ -227,6 +231,13 @@ impl<'a> Call<'a> {
         let error = unsafe {
             match self.target.class() {
                 Class::Local if self.target.queries_window => windows::query(self),
+                Class::Local if self.target.queries_type_attribute => {
+                    let error = self.real();
+                    if error == 0 {
+                        contained::store_attribute(self);
+                    }
+                    error
+                }
                 Class::Local | Class::AllocateMemory | Class::FreeMemory => return self.real_word(),
                 Class::Time => return lifecycle::time(self),
                 Class::Blocking => self.real(),

@@ -73,7 +73,8 @@ pub(super) unsafe fn run(registered: &Registered, entered: &Entered) -> usize {
     // On one of the library's own threads the function stays opaque.
     let Some(depth) = boundary::enter_program() else { return call() };
     let state = turn_slot().map(|slot| (slot, slot.state.swap(turn::RUNNING, Ordering::AcqRel)));
-    let result = match library::get().filter(|_| role().stores()) {
+    // A refused call may have changed the function's signature, as the bindings for C++ do.
+    let result = match library::get().filter(|_| role().stores() && !crate::call::has_refused()) {
         // SAFETY: guaranteed by the caller.
         Some(library) => unsafe { store(library, registered, &entered.arguments) },
         None => call(),

@@ -12,7 +12,7 @@
 use super::call::{self, Call};
 use super::divergence::{self, Described, Named};
 use super::{Role, callbacks, lifecycle, per_thread, role, windows};
-use crate::{gaps, steps};
+use crate::{gaps, interpose, steps};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cell::Cell;
@@ -322,7 +322,25 @@ pub(super) unsafe fn get_attribute(call: &mut Call<'_>) -> i32 {
             *(copy as *mut i32) = **value;
             *value = copy as *const i32;
             call.wrote(copy, size_of::<i32>());
+        } else if error == 0 {
+            store_attribute(call);
         }
         error
+    }
+}
+
+/// Stores the integer to which the value of an attribute points, if that lies in the library. C sees so what Fortran has set.
+///
+/// # Safety
+/// The call must have the arguments of `MPI_Comm_get_attr`, and must have succeeded.
+pub(super) unsafe fn store_attribute(call: &mut Call<'_>) {
+    // SAFETY: the call has written its flag, and the value if that is set.
+    let Some(value) = (unsafe { (role().stores() && *call.pointer::<i32>(3) != 0).then(|| *call.pointer(2)) }) else {
+        return;
+    };
+    let is_in_data =
+        || interpose::is_library(value) && interpose::loaded_module_at(value).is_some_and(|it| it.has_data_at(value));
+    if heap::is_from_mpi_library(value as *mut u8) || is_in_data() {
+        call.wrote(value, size_of::<usize>());
     }
 }

@@ -22,10 +22,9 @@ fn needs_guard(name: &CStr) -> bool {
 pub(super) fn guard(module: &Module, all: &[Module]) {
     let stub = |name: &CStr, _| {
         let bytes = needs_guard(name).then(|| name.to_bytes())?;
-        let (owner, address) = all.iter().find_map(|other| Some((other, other.find(bytes)?)))?;
+        let symbol = all.iter().find_map(|other| other.named(bytes))?;
         // A function of the table has its stub already, which lies outside the library.
-        interpose::is_library(address).then_some(())?;
-        let symbol = owner.symbols().find(|symbol| symbol.name == name)?;
+        interpose::is_library(symbol.address).then_some(())?;
         // SAFETY: the library is loaded and relocated.
         interpose::bind(Binding::Unknown(symbol.name, unsafe { symbol.function() }?))
     };

@@ -1,7 +1,6 @@
 //! Finds the memory that a call wrote, by the [`Output`]s in its row of the table.
 
 use super::call::Call;
-use super::gaps::Route;
 use super::library::Helper;
 use super::{buffers, interpose, role};
 use alloc::vec::Vec;
@@ -51,11 +50,9 @@ pub(super) unsafe fn after(call: &mut Call<'_>, error: i32, before: &[usize]) {
         unsafe {
             match output {
                 Output::Buffer(buffer) if has_buffers => {
-                    let (mut spans, route) = (Vec::new(), Route::of_collective(call));
-                    buffers::each_span(call, buffer, &mut |span| spans.push(span.on(route.clone())));
                     // The log does not count a local call, so it has no checksum for one either.
                     let is_counted = call.target.is_counted;
-                    for span in spans {
+                    for span in buffers::written(call, buffer) {
                         if is_counted { span } else { span.unchecked() }.filled(call);
                     }
                 }

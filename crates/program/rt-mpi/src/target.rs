@@ -32,6 +32,8 @@ pub(super) struct Target {
     pub(super) access: Option<(Argument, Argument)>,
     /// It is `MPI_Win_shared_query`.
     pub(super) queries_window: bool,
+    /// It is `MPI_Type_get_attr`.
+    pub(super) queries_type_attribute: bool,
     /// It is `MPI_File_open`.
     pub(super) opens_file: bool,
     /// It frees a communicator.
@@ -65,6 +67,7 @@ impl Target {
                 _ => None,
             },
             queries_window: entry.function.name == "Win_shared_query",
+            queries_type_attribute: entry.function.name == "Type_get_attr",
             opens_file: entry.function.name == "File_open",
             frees_members: matches!(entry.function.name, "Comm_free" | "Comm_disconnect"),
         }

@@ -11,7 +11,7 @@
 use super::buffers::{self, Span};
 use super::call::{self, Call};
 use super::library::{Helper, out};
-use super::{interpose, is_hybrid_format, request_calls, role};
+use super::{contained, is_hybrid_format, request_calls, role};
 use alloc::vec::Vec;
 use core::ops::Range;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -25,6 +25,8 @@ use relive_trace::mpi::marks;
 const PART_BYTES: usize = 4 * PAGE;
 /// A flush compares a window of up to this size in any case.
 const SMALL_WINDOW_BYTES: usize = 4096;
+/// A window of up to this size is stored when it is created. It may lie on a stack, whose unused bytes can differ in a replay.
+const STORED_BYTES_MAX: isize = 16 << 20;
 /// A fetch of up to this size may be that of a flag or a counter.
 const FLAG_BYTES: usize = 16;
 
@@ -76,6 +78,7 @@ pub(super) unsafe fn carry_out(call: &mut Call<'_>, what: Window) -> i32 {
         match what {
             Window::Access { window, target } => return access(call, window, target),
             Window::Free => return free(call),
+            Window::Create if call.word(1).cast_signed() > STORED_BYTES_MAX => return create_large(call),
             _ => {}
         }
         let error = call.real();
@@ -91,12 +94,30 @@ pub(super) unsafe fn carry_out(call: &mut Call<'_>, what: Window) -> i32 {
             Window::Complete { window, target } => complete(call, call.handle(window), target.map(|at| call.int(at))),
             Window::GetAttribute if *call.pointer::<i32>(3) != 0 => {
                 let value = *call.pointer::<usize>(2);
-                let is_exposed = EXPOSED.lock().iter().any(|it| it.address == value);
-                if !is_exposed && (heap::is_from_mpi_library(value as *mut u8) || interpose::is_library(value)) {
-                    call.wrote(value, size_of::<usize>());
+                if !EXPOSED.lock().iter().any(|it| it.address == value) {
+                    contained::store_attribute(call);
                 }
             }
             _ => {}
+        }
+        error
+    }
+}
+
+/// `MPI_Win_create`. A replay has the program's memory as it was before the call, so only changes need be stored.
+unsafe fn create_large(call: &mut Call<'_>) -> i32 {
+    let (address, bytes) = (call.word(0), call.word(1));
+    let mut copy = alloc::vec![0; bytes];
+    // This leaves the pages of the copy untouched where the window has only zeros.
+    for (start, part) in (address..).step_by(PART_BYTES).zip(copy.chunks_mut(PART_BYTES)) {
+        compare_part(start, part, None);
+    }
+    // SAFETY: the arguments are those of `MPI_Win_create`, which stores the handle if it succeeds.
+    unsafe {
+        let error = call.real();
+        if error == 0 {
+            let window = call.library.read_handle(call.word(5));
+            EXPOSED.lock().push(Exposed { window, address, copy, is_of_library: false, has_access: false });
         }
         error
     }
@@ -266,15 +287,14 @@ impl Exposed {
         for (start, copy) in (self.address..).step_by(PART_BYTES).zip(self.copy.chunks_mut(PART_BYTES)) {
             // SAFETY: the library keeps its own memory until the window is freed.
             if !(self.is_of_library && unsafe { are_equal(start, copy) }) {
-                compare_part(start, copy, changes);
+                compare_part(start, copy, Some(changes));
             }
         }
     }
 }
 
 #[inline(never)]
-fn compare_part(start: usize, copy: &mut [u8], changes: &mut Vec<(usize, Vec<u8>)>) {
-    const WORD_BYTES: usize = 8;
+fn compare_part(start: usize, copy: &mut [u8], changes: Option<&mut Vec<(usize, Vec<u8>)>>) {
     // Other ranks may be writing, and programs free the memory of a window before the window.
     let now = &mut [0; PART_BYTES][..copy.len()];
     let is_readable = relive_rt::state::checked_memory::read(start, now);
@@ -282,6 +302,14 @@ fn compare_part(start: usize, copy: &mut [u8], changes: &mut Vec<(usize, Vec<u8>
     if !is_readable || unsafe { are_equal(now.as_ptr().expose_provenance(), copy) } {
         return;
     }
+    if let Some(changes) = changes {
+        append_changes(start, now, copy, changes);
+    }
+    copy.copy_from_slice(now);
+}
+
+fn append_changes(start: usize, now: &[u8], copy: &[u8], changes: &mut Vec<(usize, Vec<u8>)>) {
+    const WORD_BYTES: usize = 8;
     let words = now.chunks(WORD_BYTES).zip(copy.chunks(WORD_BYTES));
     for (address, (word, _)) in (start..).step_by(WORD_BYTES).zip(words).filter(|(_, (new, old))| new != old) {
         match changes.last_mut() {
@@ -289,7 +317,6 @@ fn compare_part(start: usize, copy: &mut [u8], changes: &mut Vec<(usize, Vec<u8>
             _ => changes.push((address, word.to_vec())),
         }
     }
-    copy.copy_from_slice(now);
 }
 
 /// Whether `copy` is at `address`. The compiler vectorises this loop, unlike the runtime's `memcmp`.

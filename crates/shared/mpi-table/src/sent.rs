@@ -45,6 +45,11 @@ impl Function {
         self.collective_buffer().is_some() && COPYING.iter().any(starts_with)
     }
 
+    /// Whether it is a form of `Reduce_scatter` or `Reduce_scatter_block`.
+    pub fn reduces_and_scatters(&self) -> bool {
+        self.name.starts_with("Reduce_scatter") || self.name.starts_with("Ireduce_scatter")
+    }
+
     /// If the function creates a persistent request: where it stores that.
     pub fn persistent_request(&self) -> Option<Argument> {
         match self.class {

@@ -30,7 +30,8 @@ fn reported_lines(report: &str, guest: &str) -> BTreeSet<Vec<u64>> {
 }
 
 fn check(mpi: Mpi, build: &str, guest: &str) {
-    let site = mpi.site();
+    // No sender can regenerate a message that its receiver has overwritten, so these are stored as by default.
+    let site = mpi.site().with_variable("RELIVE_MPI_BUDGET", "1000000");
     site.run(&format!("{build} -g -O1 -o guest \"$GUESTS\"/mpi/{guest}")).expect_code(0);
     site.run("relive record -o W -- $MPIRUN -n 2 ./guest wrong").expect_code(0);
     let report = site.run("relive races --json W").expect_code(RACES).text();

@@ -321,10 +321,11 @@ pub(super) unsafe fn receive(call: &Call<'_>, gap: &Gap) {
 #[cold]
 fn lacks_payload(call: &Call<'_>, sender: u32, has_ended: bool) -> ! {
     let why = if has_ended {
-        "the replay of that rank has ended without sending it: its trace is cut short, it has diverged, or it has \
-         written to the buffer of its pending send, which `relive races` shows"
+        "the replay of that rank has ended without sending it: its trace is cut short, it has diverged, or the \
+         program has written to a pending buffer, as `relive races` shows"
     } else {
-        "no rank can go on; a program that changes a buffer while it is being sent needs a recording with --messages"
+        "no rank can go on; a program that writes to a pending buffer, as `relive races` shows, needs a recording with \
+         --messages"
     };
     let function = call.target.entry;
     divergence::impossible(call.pc, format_args!("{function} needs a message of rank {sender}, but {why}"))

@@ -4,6 +4,7 @@
 //! any library.
 
 use crate::linux::constants::{PT_DYNAMIC, PT_LOAD};
+use core::ops::Range;
 
 const DT_HASH: u64 = 4;
 const DT_STRTAB: u64 = 5;
@@ -15,9 +16,11 @@ const DT_GNU_HASH: u64 = 0x6FFF_FEF5;
 pub struct Exports {
     /// The load bias, which is added to the object's virtual addresses.
     bias: usize,
-    symbols: usize,
+    pub(super) symbols: usize,
     strings: usize,
-    count: usize,
+    /// The addresses of the two kinds of hash table, or 0.
+    hash: usize,
+    gnu_hash: usize,
 }
 
 unsafe fn read<T: Copy>(address: usize) -> T {
@@ -32,7 +35,7 @@ impl Exports {
     /// `start` must be the ELF header of an object that the kernel or the dynamic linker has mapped, and that stays
     /// mapped.
     pub unsafe fn at(start: usize) -> Self {
-        let mut image = Self { bias: start, symbols: 0, strings: 0, count: 0 };
+        let mut image = Self { bias: start, symbols: 0, strings: 0, hash: 0, gnu_hash: 0 };
         let mut dynamic = None;
         // SAFETY: a well-formed ELF image; offsets are those of its 64-bit headers.
         unsafe {
@@ -55,8 +58,8 @@ impl Exports {
                 match read::<u64>(entry) {
                     DT_SYMTAB => image.symbols = value,
                     DT_STRTAB => image.strings = value,
-                    DT_HASH => image.count = read::<u32>(value + 4) as usize,
-                    DT_GNU_HASH if image.count == 0 => image.count = gnu_count(value),
+                    DT_HASH => image.hash = value,
+                    DT_GNU_HASH => image.gnu_hash = value,
                     _ => {}
                 }
                 entry += 16;
@@ -67,7 +70,26 @@ impl Exports {
 
     /// The address of the dynamic symbol table, and its number of entries.
     pub fn symbol_table(&self) -> (usize, usize) {
-        (self.symbols, self.count)
+        // SAFETY: the object's own hash tables.
+        let count = unsafe {
+            match (self.hash, self.gnu_hash) {
+                (0, 0) => 0,
+                (0, table) => GnuHash::at(table).count(),
+                (table, _) => read::<u32>(table + 4) as usize,
+            }
+        };
+        (self.symbols, count)
+    }
+
+    /// The addresses of the entries that may define `name`.
+    pub(crate) fn candidates(&self, name: &[u8]) -> impl Iterator<Item = usize> {
+        const SYMBOL_BYTES: usize = 24;
+        let indices = match self.gnu_hash {
+            0 => 0..self.symbol_table().1,
+            // SAFETY: the object's own hash table.
+            table => unsafe { GnuHash::at(table).chain_of(name) },
+        };
+        indices.map(|index| self.symbols + index * SYMBOL_BYTES)
     }
 
     /// The address of the dynamic string table.
@@ -77,8 +99,7 @@ impl Exports {
 
     /// The address of the symbol `name`, if the object defines it. If it has several versions, any one of them.
     pub fn find(&self, name: &[u8]) -> Option<usize> {
-        const SYMBOL_BYTES: usize = 24;
-        (0..self.count).map(|i| self.symbols + i * SYMBOL_BYTES).find_map(|symbol| {
+        self.candidates(name).find_map(|symbol| {
             // SAFETY: this is an entry of the object's symbol table, whose names are NUL-terminated.
             unsafe {
                 let text = self.strings + read::<u32>(symbol) as usize;
@@ -91,22 +112,46 @@ impl Exports {
     }
 }
 
-/// The number of symbols according to a GNU hash table: one more than the highest index in any chain.
-unsafe fn gnu_count(table: usize) -> usize {
-    // SAFETY: the caller passes the object's own hash table.
-    unsafe {
-        let (buckets, first, bloom) =
-            (read::<u32>(table) as usize, read::<u32>(table + 4) as usize, read::<u32>(table + 8) as usize);
-        let bucket = table + 16 + bloom * 8;
-        let chain = bucket + buckets * 4;
-        let Some(mut last) = (0..buckets).map(|i| read::<u32>(bucket + i * 4) as usize).max().filter(|&m| m >= first)
-        else {
-            return first;
-        };
-        while read::<u32>(chain + (last - first) * 4) & 1 == 0 {
+/// A mapped `DT_GNU_HASH` table. The symbols of one bucket are consecutive, and the last one's word in `chains` is odd.
+struct GnuHash {
+    buckets: &'static [u32],
+    /// The index of the first symbol that it has.
+    first: usize,
+    chains: usize,
+}
+
+impl GnuHash {
+    unsafe fn at(table: usize) -> Self {
+        // SAFETY: the caller passes the hash table of an object that stays mapped.
+        unsafe {
+            let [count, first, bloom_words] = read::<[u32; 3]>(table).map(|word| word as usize);
+            let buckets = core::slice::from_raw_parts((table + 16 + bloom_words * 8) as *const u32, count);
+            Self { buckets, first, chains: buckets.as_ptr_range().end.addr() }
+        }
+    }
+
+    /// The indices from `start` to the end of its chain; none for an empty bucket.
+    fn chain_from(&self, start: usize) -> Range<usize> {
+        if start < self.first {
+            return self.first..self.first;
+        }
+        let mut last = start;
+        // SAFETY: each symbol of the table has a word there.
+        while unsafe { read::<u32>(self.chains + (last - self.first) * 4) } & 1 == 0 {
             last += 1;
         }
-        last + 1
+        start..last + 1
+    }
+
+    fn chain_of(&self, name: &[u8]) -> Range<usize> {
+        let hash = name.iter().fold(5381u32, |hash, &byte| hash.wrapping_mul(33).wrapping_add(byte.into()));
+        let bucket = (hash as usize).checked_rem(self.buckets.len());
+        self.chain_from(bucket.map_or(0, |bucket| self.buckets[bucket] as usize))
+    }
+
+    /// The number of symbols: one more than the highest index in any chain.
+    fn count(&self) -> usize {
+        self.chain_from(self.buckets.iter().max().map_or(0, |&start| start as usize)).end
     }
 }
 

@@ -126,7 +126,7 @@ impl Modules {
         self.each_with(None, visit);
     }
 
-    /// The module that has `address`. This does not read the hash tables of the others.
+    /// The module that has `address`.
     pub fn containing(self, address: usize) -> Option<Module> {
         let mut found = None;
         self.each_with(Some(address), &mut |module| found = Some(module));
@@ -183,18 +183,31 @@ impl Module {
     /// The symbols that the module defines.
     pub fn symbols(&self) -> impl Iterator<Item = Symbol> {
         let (table, count) = self.image.symbol_table();
-        (0..count).filter_map(move |index| {
-            let entry = (table as *mut RawSymbol).wrapping_add(index);
-            // SAFETY: an entry of the mapped symbol table.
-            let raw = unsafe { &*entry };
-            let (name, address) = (raw.name as usize, self.bias.wrapping_add(raw.value));
-            (raw.section != 0).then(|| Symbol { name: self.string(name), address, kind: raw.info & 15, entry })
-        })
+        (0..count).filter_map(move |index| self.symbol((table as *mut RawSymbol).wrapping_add(index)))
+    }
+
+    fn symbol(&self, entry: *mut RawSymbol) -> Option<Symbol> {
+        // SAFETY: an entry of the mapped symbol table.
+        let raw = unsafe { &*entry };
+        let (name, address) = (raw.name as usize, self.bias.wrapping_add(raw.value));
+        (raw.section != 0).then(|| Symbol { name: self.string(name), address, kind: raw.info & 15, entry })
+    }
+
+    /// The symbol `name`, if the module defines it.
+    pub fn named(&self, name: &[u8]) -> Option<Symbol> {
+        let mut symbols = self.image.candidates(name).filter_map(|entry| self.symbol(entry as *mut RawSymbol));
+        symbols.find(|symbol| symbol.name.to_bytes() == name)
+    }
+
+    /// Whether `address` lies in a segment of the module that is mapped writable.
+    pub fn has_data_at(&self, address: usize) -> bool {
+        let has = |kind| self.segments.iter().filter(move |it| it.kind == kind && self.span(it).contains(&address));
+        has(PT_LOAD).any(|segment| segment.flags & PF_WRITE != 0) && has(PT_GNU_RELRO).next().is_none()
     }
 
     /// The address of the symbol `name`, if the module defines it.
     pub fn find(&self, name: &[u8]) -> Option<usize> {
-        self.symbols().find(|symbol| symbol.name.to_bytes() == name).map(|symbol| symbol.address)
+        self.named(name).map(|symbol| symbol.address)
     }
 
     /// The PLT entry that all modules take for the address of the imported function `name`. Only a program that is not
@@ -290,7 +303,7 @@ impl Module {
 
     /// The offset and the symbol of each relocation of these kinds.
     fn relocations(&self, kinds: &'static [u32]) -> impl Iterator<Item = (usize, &'static RawSymbol)> {
-        let symbols = self.image.symbol_table().0 as *const RawSymbol;
+        let symbols = self.image.symbols as *const RawSymbol;
         let tables = [(tag::RELA, tag::RELASZ), (tag::JMPREL, tag::PLTRELSZ)].map(|(table, bytes)| {
             let (Some(table), Some(bytes)) = (self.value(table), self.value(bytes)) else { return &[][..] };
             // The dynamic linker makes the address absolute if it can write the dynamic section.
