@@ -145,6 +145,8 @@ quirks! {
     enters_mpi_library before 21,
     /// The MPI library allocates from an allocator that replaces glibc's.
     lends_allocator_to_mpi before 21,
+    /// The stack of a rank's destructors depends on the number of the MPI library's plug-ins.
+    moves_stack_of_destructors before 21,
     /// A host lookup excludes the others also while it waits for a name server.
     holds_hosts_in_waits before 21,
     /// `perror` locks its stream before libc locks the list of streams.

@@ -1,4 +1,4 @@
-//! Tests that a rank has glibc's heap, and that the MPI library leaves no mark in it.
+//! Tests that a rank keeps its allocator, and that the MPI library moves none of its addresses.
 
 use relive_testing::mpi::Mpi;
 use relive_testing::needs;
@@ -47,6 +47,13 @@ fn a_report_of_address_sanitizer_replays_and_leads_to_the_sender(mpi: Mpi) {
     }
     let why = site.run("relive why T").text();
     assert!(why.lines().any(|line| line.contains("rank 1") && line.contains("sanitized.c:9")), "{why}");
+}
+
+#[test(full)]
+fn plug_ins_do_not_move_the_stack_of_a_destructor() {
+    let site = Mpi::Open.site_with("mpi/late_finalize.c");
+    let recorded = site.run("relive record -o T -- $MPIRUN -n 1 ./guest").expect_code(0);
+    assert_eq!(site.run("relive replay T").expect_code(0).text(), recorded.text());
 }
 
 for_both!(

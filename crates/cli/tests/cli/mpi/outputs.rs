@@ -27,7 +27,33 @@ fn attributes_in_fortran(mpi: Mpi, compiler: &str) {
     }
 }
 
-for_both!(empty_arrays_of_requests(full));
+fn the_rest_of_a_buffer_in_place(mpi: Mpi) {
+    same_output(&mpi.site_with("mpi/scribbled.c"));
+}
+
+for_both!(empty_arrays_of_requests(full), the_rest_of_a_buffer_in_place(full));
+
+#[test(full)]
+fn an_attribute_of_fortran_in_c() {
+    needs::program("gfortran").require();
+    for (mpi, compiler) in [(Mpi::Open, "mpif90.openmpi"), (Mpi::Mpich, "mpif90.mpich")] {
+        let site = mpi.site();
+        site.run(&format!("$MPICC -c $GUESTS/mpi/two_languages.c && {compiler} -o guest two_languages.o"))
+            .expect_code(0);
+        assert_eq!(same_output(&site), "41\n");
+    }
+}
+
+#[test(full)]
+fn an_operator_of_the_bindings_for_cxx_ends_the_recording_and_not_the_program() {
+    let site = Mpi::Mpich.site();
+    let operator = "void add(const void *in, void *out, int, const MPI::Datatype &) { *(int *)out += *(int *)in; }";
+    let main = "MPI::Init(); MPI::Op op; op.Init(add, true); int one = 1, sum; \
+        MPI::COMM_WORLD.Allreduce(&one, &sum, 1, MPI::INT, op); MPI::Finalize(); return sum - 2;";
+    site.write("main.cc", &format!("#include <mpi.h>\n{operator}\nint main() {{ {main} }}\n"));
+    let recorded = site.run("mpicxx.mpich main.cc && relive record -o T -- $MPIRUN -n 2 ./a.out").expect_code(0);
+    assert!(recorded.stderr.contains("MPII_Op_set_cxx cannot be replayed"), "{}", recorded.stderr);
+}
 
 #[test(full)]
 fn attributes_in_fortran_with_open_mpi() {

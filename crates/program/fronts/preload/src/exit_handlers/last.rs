@@ -15,6 +15,7 @@ use super::{CHOSEN, EXIT_PC, after, call, holds, leave, multithreaded_mode, own_
 use crate::stdio::closing;
 use core::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering::Relaxed};
 use relive_rt::gate::steering::steering;
+use relive_rt::state::control;
 use relive_rt::{Mode, lifecycle};
 use relive_sys::interpose::trampoline::Frame;
 use relive_sys::trampoline;
@@ -64,7 +65,37 @@ unsafe extern "C" fn before_loaders(frame: *mut Frame) -> usize {
     leave();
     // SAFETY: `frame` is the trampoline's live frame.
     unsafe { (*frame).scratch[CHOSEN] = usize::from(goes_on_in_order) };
-    LOADER_HANDLER.load(Relaxed)
+    if !steering().is_self_contained() || control::quirks().moves_stack_of_destructors {
+        return LOADER_HANDLER.load(Relaxed);
+    }
+    let array_bytes = (steering().loaded_modules().len() * size_of::<usize>()).next_multiple_of(16);
+    PADDING_BYTES.store(ARRAY_BYTES_MAX.saturating_sub(array_bytes), Relaxed);
+    run_padded as *const () as usize
+}
+
+/// The dynamic linker's handler has an array on the stack, with a word for each module. The replay of an MPI rank lacks the
+/// library's plug-ins. So the array is padded to this size, which gives the destructors the same addresses.
+const ARRAY_BYTES_MAX: usize = 8 << 10;
+static PADDING_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+#[unsafe(naked)]
+unsafe extern "C" fn run_padded() {
+    core::arch::naked_asm!(
+        ".cfi_startproc",
+        "push rbp",
+        ".cfi_def_cfa_offset 16",
+        ".cfi_offset rbp, -16",
+        "mov rbp, rsp",
+        ".cfi_def_cfa_register rbp",
+        "sub rsp, [rip + {padding}]",
+        "call qword ptr [rip + {handler}]",
+        "leave",
+        ".cfi_def_cfa rsp, 8",
+        "ret",
+        ".cfi_endproc",
+        padding = sym PADDING_BYTES,
+        handler = sym LOADER_HANDLER,
+    )
 }
 
 trampoline!(private close, before_closing, after);
