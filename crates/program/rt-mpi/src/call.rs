@@ -260,7 +260,7 @@ impl<'a> Call<'a> {
                 Class::FreeDatatype => datatype::free(self),
                 Class::Register(functions) => {
                     callbacks::register(self, functions);
-                    self.real()
+                    return self.real_word();
                 }
                 Class::Window(what) => windows::carry_out(self, what),
                 Class::Refused(why) => {

@@ -41,12 +41,15 @@ static STUBS: Lock<BTreeMap<(usize, u8), usize>> = Lock::new(BTreeMap::new());
 pub(super) fn register(call: &mut Call<'_>, functions: &[(Argument, Callback)]) {
     /// Smaller addresses are predefined callbacks of the standard ABI.
     const ADDRESS_MIN: usize = 4096;
+    let is_fortran = interpose::is_fortran_binding(call.pc);
+    if call.target.entry.function.name == "ompi_errhandler_create" && !is_fortran {
+        return super::call::refuse(&call.target.entry, "the arguments of this error handler are not known", call.pc);
+    }
     for &(at, kind) in functions {
         let function = call.word(at);
         if function < ADDRESS_MIN || interpose::is_library(function) {
             continue;
         }
-        let is_fortran = interpose::is_fortran_binding(call.pc);
         let registered = Registered { function, kind, is_large: call.target.entry.is_large, is_fortran };
         let mut stubs = STUBS.lock();
         let known = stubs.get(&(function, kind as u8)).copied();

@@ -77,6 +77,17 @@ fn a_generalized_request_in_fortran_ends_the_recording_and_not_the_program() {
 }
 
 #[test(full)]
+fn an_error_handler_in_fortran_runs_again() {
+    for (mpi, compiler) in [(Mpi::Open, "mpif90.openmpi"), (Mpi::Mpich, "mpif90.mpich")] {
+        let site = mpi.site();
+        site.run(&format!("{compiler} -g -o guest $GUESTS/mpi/error_handler.f90")).expect_code(0);
+        let recorded = site.run("relive record -o T -- $MPIRUN -n 1 ./guest").expect_code(0);
+        assert_eq!(recorded.text().trim(), "handled T T\nreturned T", "{}", recorded.stderr);
+        assert_eq!(site.run("relive replay T").expect_code(0).text(), recorded.text());
+    }
+}
+
+#[test(full)]
 fn an_unknown_internal_function_of_the_library_is_refused_by_name() {
     let site = Mpi::Open.site();
     let main = "int opal_progress(void);\nint main(void) { MPI_Init(0, 0); opal_progress(); return MPI_Finalize(); }\n";

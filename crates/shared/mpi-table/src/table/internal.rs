@@ -23,4 +23,5 @@ pub(super) const ROWS: &[Function] = &[
     local("ompi_attr_set_aint", &[]),
     local("ompi_attr_set_fint", &[]),
     local("ompi_datatype_match_size", &[]),
+    row("ompi_errhandler_create", Class::Register(&[(1, Callback::ErrorHandler)]), &[]),
 ];
