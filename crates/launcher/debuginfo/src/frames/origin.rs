@@ -7,7 +7,7 @@ use crate::code::is_system_library;
 use crate::names::{Frame, base_name};
 
 /// Name prefixes of system libraries, whose frames are less informative than their callers.
-const SYSTEM_MODULES: [&str; 12] = [
+const SYSTEM_MODULES: [&str; 15] = [
     "libc.so",
     "libc-",
     "libc.musl",
@@ -19,6 +19,9 @@ const SYSTEM_MODULES: [&str; 12] = [
     "libgcc_s",
     "libatomic",
     "libm.so",
+    "libmpi_",
+    "libmpichfort",
+    "libmpifort",
     "[vdso]",
 ];
 /// The system's headers and sources that are compiled into the user's modules: how their paths begin, or what they have.
