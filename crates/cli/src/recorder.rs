@@ -127,13 +127,7 @@ pub(crate) fn record_into(
             Some(member) => record_rank(&options_of_session, member, options.rank_trace, reached),
             None => record(&options_of_session, reached),
         };
-        let recorded = recorded.map_err(|error| {
-            if !matches!(error, RecordError::FolderInUse(_)) {
-                created.discard();
-            }
-            start_failure(error)
-        })?;
-        anyhow::Ok(recorded)
+        recorded.map_err(|error| start_failure(error, &created))
     };
     let mut recorded = once(&ordered_accesses)?;
     if options.learn {
@@ -316,7 +310,11 @@ pub(crate) fn create_named(folder: &Path) -> Result<TraceFolder> {
     Ok(TraceFolder { path: fs::canonicalize(folder).with_context(fail)?, is_new })
 }
 
-fn start_failure(error: RecordError) -> anyhow::Error {
+/// Discards the folder, unless it is another recording's.
+fn start_failure(error: RecordError, folder: &TraceFolder) -> anyhow::Error {
+    if !matches!(error, RecordError::FolderInUse(_)) {
+        folder.discard();
+    }
     match error {
         RecordError::Start { .. } => ExitWith { code: NOT_EXECUTABLE, message: error.to_string() }.into(),
         error => error.into(),

@@ -5,13 +5,12 @@ use crate::exit::ExitWith;
 use crate::mpi::replay::{JobReplay, JobReplayOptions};
 use crate::timeline::blocked;
 use crate::timeline::ranks::Ranks;
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use indicatif::ProgressBar;
 use relive_processes::launch::supervise::Outcome;
 use relive_store::failure::describe_process;
-use relive_timeline::messages::{Buffers, Messages, Origin, Source};
 use relive_trace::recording::Recording;
-use relive_why::{Action, Chain, End, Explanation, Question, Received, Sent, WhyError, follow_sent, outstanding};
+use relive_why::{Chain, End, Explanation, Question, Received, Transfer, WhyError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -52,18 +51,6 @@ pub(super) fn find(folder: &Path, request: &Request<'_>) -> Result<Cause> {
         }
     };
     Ok(Cause { trace: folder.to_owned(), rank: Some(rank), ..cause })
-}
-
-/// The operation that has given `rank` the value.
-fn origin_of(messages: &Messages, rank: u32, buffers: &Buffers, received: &Received) -> Option<Origin> {
-    let origins = messages.origins(|index| is_writer(messages, index, rank, received));
-    origins.iter().find_map(|origin| messages.narrowed(origin, buffers, received.address))
-}
-
-fn is_writer(messages: &Messages, index: usize, rank: u32, received: &Received) -> bool {
-    let call = &messages.calls[index];
-    let [before, after] = received.steps;
-    call.rank == rank && call.thread == received.thread && call.begin <= Some(after) && call.end > Some(before)
 }
 
 impl Start<'_> {
@@ -144,7 +131,7 @@ impl Start<'_> {
         let last = chain.links.last_mut().expect("a link has received the value");
         let rank = last.site.rank.expect("the process is a rank");
         let own = self.ranks.messages_of(&[rank])?;
-        let Some(call) = (0..own.calls.len()).find(|&index| is_writer(&own, index, rank, received)) else {
+        let Some(call) = (0..own.calls.len()).find(|&index| received.is_written_by(&own, index, rank)) else {
             return Ok(());
         };
         last.mpi_function = Some(own.calls[call].name);
@@ -154,7 +141,7 @@ impl Start<'_> {
             bail!("an earlier release has recorded this trace without its datatypes; record it again");
         }
         let mut buffers = BTreeMap::from([(rank, self.ranks.buffers(rank)?)]);
-        let Some(origin) = origin_of(&own, rank, &buffers[&rank], received) else { return Ok(()) };
+        let Some(origin) = received.origin(&own, rank, &buffers[&rank]) else { return Ok(()) };
         let mut ranks: Vec<u32> =
             origin.sources.iter().map(|source| source.rank).filter(|&other| other != rank).collect();
         ranks.push(rank);
@@ -163,50 +150,11 @@ impl Start<'_> {
             buffers.insert(other, self.ranks.buffers(other)?);
         }
         let origin =
-            origin_of(&messages, rank, &buffers[&rank], received).context("the ranks do not agree on the operation")?;
-        let follow = |source: &Source, call: Option<usize>, is_only_listed| -> Result<(Chain, Vec<u8>)> {
-            let unknown = || format!("the trace of rank {} does not describe its buffer", source.rank);
-            let address = messages.sent_address(&origin, source, |rank| buffers.get(&rank)).with_context(unknown)?;
-            let call = messages.calls[call.or(source.side.map(|side| side.started)).with_context(unknown)?];
-            let sent = Sent {
-                thread: call.thread,
-                step: call.begin.with_context(unknown)?,
-                address,
-                received,
-                is_only_listed,
-            };
-            let (mut chain, contents) = follow_sent(self.ranks.open(source.rank)?, &sent, question)?;
-            chain.links[0].mpi_function = Some(call.name);
-            if origin.is_reduction {
-                chain.links[0].action = Action::Contributed;
-            }
-            Ok((chain, contents))
-        };
-        let mut chosen = Some(0);
-        if origin.is_reduction {
-            let listed = origin.sources.iter().map(|source| follow(source, None, true)).collect::<Result<Vec<_>>>()?;
-            chosen = outstanding(&listed, received);
-            let others = listed.into_iter().enumerate().filter(|&(index, _)| Some(index) != chosen);
-            chain.links.extend(others.flat_map(|(_, (listed, _))| listed.links));
-            chain.end = End::Reduction;
-        }
-        let Some(source) = chosen.and_then(|index| origin.sources.get(index)) else { return Ok(()) };
-        let (mut rest, mut contents) = follow(source, None, false)?;
-        let completed = source.side.and_then(|side| side.completed.filter(|&call| call != side.started));
-        if !origin.is_reduction && contents != received.contents {
-            if completed.is_some() {
-                (rest, contents) = follow(source, completed, false)?;
-            }
-            ensure!(
-                contents == received.contents,
-                "rank {} had other bytes in its buffer when the send began",
-                source.rank
-            );
-            notes.push(format!("rank {} stored the value while its send was pending, which is a race", source.rank));
-        }
-        chain.links.extend(rest.links);
-        chain.end = rest.end;
-        chain.received = rest.received;
+            &received.origin(&messages, rank, &buffers[&rank]).context("the ranks do not agree on the operation")?;
+        let open = &|rank| self.ranks.open(rank);
+        notes.extend(
+            Transfer { received, origin, messages: &messages, buffers: &buffers, open }.extend(chain, question)?,
+        );
         Ok(())
     }
 }

@@ -32,6 +32,7 @@ mod sent;
 mod start;
 mod survey;
 mod text;
+mod transfer;
 mod trap;
 mod value;
 mod visited;
@@ -56,11 +57,11 @@ use relive_trace::control::debugger::Moment;
 use relive_trace::layout::fatal::is_crash_signal;
 pub use report::{Action, Chain, Computation, End, Explanation, FailedCall, Failure, Link, Operand, Received, Rule};
 pub use report::{Site, Subject, Trap};
-pub use sent::{Sent, follow_sent, outstanding};
 use std::cell::RefCell;
 use std::time::Instant;
 pub use survey::survey;
 pub use text::Detail;
+pub use transfer::Transfer;
 pub use visited::{Scene, scene_at};
 
 /// The exit status of a Rust program or test that has panicked.
@@ -69,6 +70,12 @@ const PANIC_STATUS: i32 = 101;
 /// Why there is no explanation.
 #[derive(Debug, thiserror::Error)]
 pub enum WhyError {
+    /// The sender with this rank did not have the received value in its buffer.
+    #[error("rank {0} had other bytes in its buffer when the send began")]
+    OtherBytes(u32),
+    /// It is not known where that sender had the value.
+    #[error("the trace of rank {0} does not describe its buffer")]
+    UnknownBuffer(u32),
     /// The replay has failed.
     #[error(transparent)]
     Engine(#[from] EngineError),

@@ -13,24 +13,28 @@ use relive_session::replay::Replayer;
 
 /// A value in the buffer of an MPI call.
 #[derive(Clone, Copy, Debug)]
-pub struct Sent<'a> {
+pub(crate) struct Sent<'a> {
     /// The index of the calling thread.
-    pub thread: u32,
+    pub(crate) thread: u32,
     /// The MPI step at which the call begins.
-    pub step: u64,
+    pub(crate) step: u64,
     /// The value's address.
-    pub address: u64,
+    pub(crate) address: u64,
     /// What the receiver has got.
-    pub received: &'a Received,
+    pub(crate) received: &'a Received,
     /// Only the first link is wanted.
-    pub is_only_listed: bool,
+    pub(crate) is_only_listed: bool,
 }
 
 /// Returns the chain of `sent`, which begins with an [`Action::Sent`], and the bytes of the value.
 ///
 /// # Errors
 /// [`WhyError`] if the replay does not reach the call.
-pub fn follow_sent(replayer: Replayer, sent: &Sent<'_>, question: &Question<'_>) -> Result<(Chain, Vec<u8>), WhyError> {
+pub(crate) fn follow_sent(
+    replayer: Replayer,
+    sent: &Sent<'_>,
+    question: &Question<'_>,
+) -> Result<(Chain, Vec<u8>), WhyError> {
     let process = replayer.recording().process_of(sent.thread).map_or(0, |process| process.index);
     let replayer = &logical::for_process(replayer, process)?;
     inspect(replayer, process, question.progress, |mut inspector, progress| {
@@ -63,7 +67,7 @@ pub fn follow_sent(replayer: Replayer, sent: &Sent<'_>, question: &Question<'_>)
 }
 
 /// The index of the only contribution that equals the result, or of one that stands out as an operand would.
-pub fn outstanding(contributions: &[(Chain, Vec<u8>)], received: &Received) -> Option<usize> {
+pub(crate) fn outstanding(contributions: &[(Chain, Vec<u8>)], received: &Received) -> Option<usize> {
     let equal: Vec<usize> =
         (0..contributions.len()).filter(|&index| contributions[index].1 == received.contents).collect();
     if let [only] = equal[..] {

@@ -209,11 +209,10 @@ impl Span {
 
 /// The buffers that a successful call fills on this rank, according to its row in the table of MPI functions.
 pub(super) unsafe fn of_call(call: &Call<'_>) -> Vec<Span> {
-    let buffers = call.target.entry.function.outputs.iter();
+    let outputs = call.target.entry.function.outputs.iter();
+    let buffers = outputs.filter_map(|output| if let Output::Buffer(it) = output { Some(it) } else { None });
     // SAFETY: the library has accepted the arguments.
-    buffers
-        .flat_map(|output| if let Output::Buffer(it) = output { unsafe { written(call, it) } } else { Vec::new() })
-        .collect()
+    buffers.flat_map(|buffer| unsafe { written(call, buffer) }).collect()
 }
 
 /// The parts of `buffer` that a successful call writes on this rank.

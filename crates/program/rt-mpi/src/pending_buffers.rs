@@ -199,7 +199,7 @@ impl State {
                     defined = number;
                 }
                 Item::Block { offset, bytes } => {
-                    self.datatypes.entry(defined).or_default().blocks.push((offset, bytes))
+                    self.datatypes.entry(defined).or_default().blocks.push((offset, bytes));
                 }
                 Item::Region(region) => {
                     let bytes = Datatype { extent: 1, blocks: alloc::vec![(0, 1)] };

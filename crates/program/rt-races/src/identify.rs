@@ -467,12 +467,13 @@ impl IdentifyPass {
             info.several.1.insert(like, record);
         }
         info.open.push(record);
+        let (before, now) = (progress.hits_at_event(), access_tool::hit_counts());
         let kept = Record {
             thread: me,
             event,
             ip: access.ip,
             several,
-            passes: since(progress.hits_at_event(), access_tool::hit_counts()),
+            passes: [0, 1].map(|index| now[index] - before[index]),
             touch: access.touch,
             address: access.range.start,
             size: access.range.end - access.range.start,
@@ -495,8 +496,4 @@ impl IdentifyPass {
             }
         });
     }
-}
-
-fn since(before: [u64; 2], now: [u64; 2]) -> [u64; 2] {
-    [now[0] - before[0], now[1] - before[1]]
 }

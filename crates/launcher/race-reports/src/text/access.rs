@@ -38,8 +38,12 @@ pub(super) fn write(page: &mut Page<'_>, report: &Report, race: &Race, access: &
 
 fn what(report: &Report, race: &Race, access: &Access) -> String {
     let size = match access.kind {
-        AccessKind::Synchronise | AccessKind::Lock | AccessKind::Unlock | AccessKind::Destroy => " it".to_owned(),
-        AccessKind::Send | AccessKind::Receive => " it".to_owned(),
+        AccessKind::Synchronise
+        | AccessKind::Lock
+        | AccessKind::Unlock
+        | AccessKind::Destroy
+        | AccessKind::Send
+        | AccessKind::Receive => " it".to_owned(),
         _ if race.descriptor().is_some() => " it".to_owned(),
         _ if access.kind == AccessKind::Free || access.size == 0 => String::new(),
         _ => format!(" {}", plural(access.size, "byte")),
