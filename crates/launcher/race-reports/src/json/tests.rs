@@ -46,9 +46,9 @@ fn a_race_as_json() {
     "name": null},"created_by": "0","created_at": [{"function": "pthread_create","file": null,
     "line": null,"column": null,"module": "/lib/x86_64-linux-gnu/libc.so.6","offset": "0x891f4",
     "inlined": false},{"function": "main","file": "/src/race.c","line": 66,"column": 5,
-    "module": "/opt/bin/race","offset": "0x1142","inlined": false}]}],"suppressed": null,
-    "suppression": "race_top:^add$"}],"counts": {"certain": 1,"after_first": 0,"possible": 0,
-    "undecided": 0,"atomic": 1,"suppressed": 0},"unobserved": [{
+    "module": "/opt/bin/race","offset": "0x1142","inlined": false}]}],"completion": null,
+    "suppressed": null,"suppression": "race_top:^add$"}],"counts": {"certain": 1,"after_first": 0,
+    "possible": 0,"undecided": 0,"atomic": 1,"suppressed": 0},"unobserved": [{
     "what": "instructions that can't be decoded in libodd.so","count": 2}],"diverged": null,
     "broken_off": null,"complete": true,"unplaced": {"bytes": 0,"certain": false},"advice": [
     "/opt/libodd.so has no debug information: install it"],"unused_suppressions": [
