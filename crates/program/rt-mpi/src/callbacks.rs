@@ -77,10 +77,12 @@ pub(super) unsafe fn run(registered: &Registered, entered: &Entered) -> usize {
     let Some(depth) = boundary::enter_program() else { return call() };
     let state = turn_slot().map(|slot| (slot, slot.state.swap(turn::RUNNING, Ordering::AcqRel)));
     // A refused call may have changed the function's signature, as the bindings for C++ do.
-    let result = match library::get().filter(|_| role().stores() && !crate::call::has_refused()) {
-        // SAFETY: guaranteed by the caller.
-        Some(library) => unsafe { store(library, registered, &entered.arguments) },
-        None => call(),
+    let result = match library::get() {
+        Some(library) if role().stores() && !crate::call::has_refused() => {
+            // SAFETY: guaranteed by the caller.
+            unsafe { store(library, registered, &entered.arguments) }
+        }
+        _ => call(),
     };
     if let Some((slot, state)) = state {
         slot.state.store(state, Ordering::Release);

@@ -57,7 +57,10 @@ impl IdentifyPass {
     /// Reports that `access` races on `part` of a buffer.
     pub(crate) fn accesses_buffer(&mut self, me: u32, clock: &Clock, access: &Access, number: u64, part: &Range<u64>) {
         let lines: Vec<_> = self.detail.watched_lines(part).collect();
-        let Some(call) = self.posted.get(&number).filter(|_| !lines.is_empty()).map(Posted::record) else { return };
+        if lines.is_empty() {
+            return;
+        }
+        let Some(call) = self.posted.get(&number).map(Posted::record) else { return };
         self.has_stack(me, access.general[RSP]);
         // A replay has the received bytes only from the completion on, so it would show another value than the recording.
         let is_read = matches!(access.touch, Touch::Read | Touch::PlainRead);

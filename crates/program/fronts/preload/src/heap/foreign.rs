@@ -97,7 +97,10 @@ pub(super) fn allocator(modules: &[Module]) -> Option<usize> {
 /// Redirects all references to the allocator, unless that is done.
 pub(crate) fn separate() {
     let modules = steering().loaded_modules();
-    let Some(index) = allocator(&modules).filter(|_| ADDRESSES[0][0].load(Relaxed) == 0) else { return };
+    let Some(index) = allocator(&modules) else { return };
+    if ADDRESSES[0][0].load(Relaxed) != 0 {
+        return;
+    }
     let replacement = |symbol: &Symbol| {
         let at = FUNCTIONS.iter().position(|function| function.0 == symbol.name)?;
         let (name, other, chooser) = FUNCTIONS[at];
